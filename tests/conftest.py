@@ -15,7 +15,6 @@ from hypothesis import Phase, settings
 sys.path.append(str(Path(__file__).parent))  # `from support import ...`, also in importlib mode
 
 from corum import native
-from corum.cluster import process
 from support import buckets, servers
 from support.clusters import Cluster
 from support.production import Production, running
@@ -49,8 +48,6 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Skips(is_strict=config.getoption("--require-tools")))
     config.pluginmanager.register(SlowTests())
     buckets.use_dummy_account()
-    # Otherwise a LocalCluster could take the port of another test's member while that one is down.
-    process.PORTS, process._given = servers.PORTS, servers._given
     # A shell starts background jobs with SIGINT ignored, and child processes would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 

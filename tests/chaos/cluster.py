@@ -15,6 +15,7 @@ from chaos.setups import TESTED, Setup
 from corum.client.errors import ClientError
 from support.production import PASSWORD
 from support.servers import Program
+from support.waiting import agreed_leader
 
 T = TypeVar("T")
 POLL_S = 0.2
@@ -162,9 +163,7 @@ class Cluster:
 
     def leader(self) -> Member:
         def agreed() -> Member | None:
-            statuses = [(member, member.root.status(timeout_s=3)) for member in self.members]
-            leaders = {status.leader for _, status in statuses}
-            return next((m for m, s in statuses if leaders == {s.header.member_id}), None)
+            return agreed_leader(self.members, lambda member: member.root.status(timeout_s=3))
 
         return self.wait("the members agree on a leader", agreed)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import corum
 from chaos.setups import ELECTION_TIMEOUT_S, GO, TESTED, Setup
-from support.certificates import Authority
+from support.certificates import Authority, mutual_tls_flags
 from support.production import PASSWORD
 from support.servers import Server, free_port
 
@@ -30,12 +30,7 @@ class Credentials:
     def member_flags(self, name: str) -> list[str]:
         if not self._setup.has_tls:
             return []
-        flags = []
-        for port, authority in (("", self._clients_ca), ("peer-", self._members_ca)):
-            cert, key = authority.issue(f"{port}{name}", name)
-            flags += [f"--{port}cert-file={cert}", f"--{port}key-file={key}"]
-            flags += [f"--{port}trusted-ca-file={authority.file}", f"--{port}client-cert-auth"]
-        return flags
+        return mutual_tls_flags(name, self._clients_ca, self._members_ca)
 
     def login(self, user: str) -> dict[str, str]:
         """Return the values of etcdctl's flags for this user."""

@@ -93,3 +93,13 @@ def _alternatives(address: str, dns: Sequence[str]) -> x509.SubjectAlternativeNa
     if address:
         names.append(x509.IPAddress(ipaddress.ip_address(address)))
     return x509.SubjectAlternativeName(names)
+
+
+def mutual_tls_flags(name: str, clients_ca: Authority, members_ca: Authority) -> list[str]:
+    """Issue a member's two certificates, and return the flags that demand others in return."""
+    flags = []
+    for port, authority in (("", clients_ca), ("peer-", members_ca)):
+        cert, key = authority.issue(f"{port}{name}", name)
+        flags += [f"--{port}cert-file={cert}", f"--{port}key-file={key}"]
+        flags += [f"--{port}trusted-ca-file={authority.file}", f"--{port}client-cert-auth"]
+    return flags

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
@@ -17,6 +16,7 @@ import corum
 from corum.cli.corum.program import program
 from corum.client.errors import ClientError
 from corum.client.options import Options
+from corum.cluster import process as cluster_process
 from corum.home.files import derived
 from corum.home.files.layout import Home
 from corum.home.trust.roster import PORTS
@@ -30,13 +30,10 @@ def free_ports() -> int:
     """Return the first of the ports in a row that a machine needs."""
     while True:
         first = servers.free_port()
-        following = set(range(first + 1, first + PORTS))
         with contextlib.suppress(OSError):
-            for port in following:
-                socket.create_server(("127.0.0.1", port)).close()
-            if following.isdisjoint(servers._given):
-                servers._given |= following
-                return first
+            for port in range(first + 1, first + PORTS):
+                cluster_process.unused_listener(port).close()
+            return first
 
 
 def run(*words: object, text: str | None = None) -> Result:

@@ -17,10 +17,11 @@ from typing import Literal
 
 import corum
 from corum.client.errors import ClientError
-from support.certificates import Authority
+from corum.client.results import Status
+from support.certificates import Authority, mutual_tls_flags
 from support.clusters import Cluster
 from support.servers import Program, Server, free_port, ours, plain_environment
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S, agreed_leader, until
 
 Login = Literal["certificate", "password"]
 LOGINS: tuple[Login, ...] = ("certificate", "password")
@@ -69,10 +70,7 @@ class Production(Cluster):
         context.load_cert_chain(*self.certificate("root"))
         server = TlsServer(program, self.folder / name, name=name, context=context)
         own = [f"--listen-metrics-urls=http://127.0.0.1:{server.metrics_port}", "--bcrypt-cost=4"]
-        for port, authority in (("", self.clients_ca), ("peer-", self.members_ca)):
-            cert, key = authority.issue(f"{port}{name}", name)
-            own += [f"--{port}cert-file={cert}", f"--{port}key-file={key}"]
-            own += [f"--{port}trusted-ca-file={authority.file}", f"--{port}client-cert-auth"]
+        own += mutual_tls_flags(name, self.clients_ca, self.members_ca)
         if program.name == "corum":
             own += ["--space-recovery=on", f"--audit-log={server.folder / 'audit.log'}"]
         server.flags = [*own, "--auto-compaction-retention=1h", *flags]
@@ -133,19 +131,15 @@ class Production(Cluster):
         )
 
     def leader(self) -> Server:
-        def agreed() -> Server | None:
-            by_id, leaders = {}, set()
-            for member in filter(Server.alive, self.members.values()):
-                try:
-                    with self.client(member) as root:
-                        status = root.status(timeout_s=5)
-                except ClientError:
-                    return None
-                by_id[status.header.member_id] = member
-                leaders.add(status.leader)
-            return by_id.get(leaders.pop()) if len(leaders) == 1 else None
+        def status_of(member: Server) -> Status:
+            with self.client(member) as root:
+                return root.status(timeout_s=5)
 
-        return until(agreed, complaint="the members do not agree on a leader")
+        return until(
+            lambda: agreed_leader(filter(Server.alive, self.members.values()), status_of),
+            complaint="the members do not agree on a leader",
+            tolerating=(ClientError,),
+        )
 
     def follower(self) -> Server:
         leader = self.leader()

@@ -1,17 +1,15 @@
 """The launcher of members under test, corum's or Go's, on free loopback ports.
 
-Tests (through the fixtures of `tests/conftest.py`) and `benchmarks/run.py` both use it, so it
-imports neither. Everything started here is stopped by its own process id.
+It adds what only tests need to the launcher of `corum.cluster`. Tests and benchmarks both use it,
+so it imports neither. Everything started here is stopped by its own process id.
 """
 
 import contextlib
 import http.client
 import importlib.util
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -19,16 +17,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from corum.cluster import process as cluster_process
+from corum.cluster.supervised import STOP_TIMEOUT_S, ClusterError, Supervised
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 READY_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 15.0
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _FIRST, _LAST = map(int, os.environ.get("CORUM_TEST_PORTS", "10000-31999").split("-"))
 _SHARE = (_LAST + 1 - _FIRST) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-PORTS = range(_FIRST + _WORKER * _SHARE, _FIRST + (_WORKER + 1) * _SHARE)
+cluster_process.PORTS = range(_FIRST + _WORKER * _SHARE, _FIRST + (_WORKER + 1) * _SHARE)
 """Below the ephemeral ports. Each test process has one block, as some tests need ports in a row."""
-LOG_TAIL_CHARS = 4_000
-_SIGKILL = 9
 _IS_WINDOWS = sys.platform == "win32"
 
 
@@ -91,30 +89,14 @@ def plain_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     return kept | dict(extra or {})
 
 
-_rng = random.Random(os.getpid() ^ time.time_ns())
-_given: set[int] = set()
-
-
 def free_port() -> int:
-    """Return an unused loopback port, never the same one twice."""
-    for _ in range(1_000):
-        port = _rng.choice(PORTS)
-        if port in _given:
-            continue
-        with socket.socket() as probe:
-            if not _IS_WINDOWS:  # there, it would take a port that is in use
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        _given.add(port)
-        return port
-    raise ServerFailed("no free port")
+    """Return an unused loopback port that no server or local cluster of this process has had."""
+    with cluster_process.free_listener() as listener:
+        return cluster_process.port_of(listener)
 
 
 @dataclass
-class Server:
+class Server(Supervised):
     """One daemon and its folder; `start`, `stop`, `kill` and again `start` on the same data."""
 
     program: Program
@@ -124,7 +106,6 @@ class Server:
     name: str = "default"
     peer_scheme: str = "http"
     wrapper: Sequence[str] = ()  # a command that runs the program, such as `prlimit` or `nsenter`
-    process: subprocess.Popen[bytes] | None = None
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -152,39 +133,20 @@ class Server:
         return self.folder / "server.log"
 
     @property
-    def pid(self) -> int:
-        assert self.process is not None, "the server was never started"
-        return self.process.pid
-
-    def log(self) -> str:
-        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
+    def process(self) -> subprocess.Popen[bytes] | None:
+        return self._process
 
     def argv(self) -> list[str]:
-        return [
-            *self.wrapper,
-            *self.program.argv,
-            f"--name={self.name}",
-            f"--data-dir={self.data_dir}",
-            f"--listen-client-urls={self.client_url}",
-            f"--advertise-client-urls={self.client_url}",
-            f"--listen-peer-urls={self.peer_url}",
-            f"--initial-advertise-peer-urls={self.peer_url}",
-            f"--initial-cluster={self.name}={self.peer_url}",
-            *self.flags,
-        ]
+        urls = self.client_url, self.peer_url, self.peer_url
+        own = cluster_process.member_flags(self.name, self.data_dir, *urls)
+        alone = f"--initial-cluster={self.name}={self.peer_url}"
+        return [*self.wrapper, *self.program.argv, *own, alone, *self.flags]
 
     def spawn(self) -> "Server":
         """Start without waiting; output goes to `log_path`."""
-        assert not self.alive(), f"pid {self.pid} is still running"
         with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(
-                self.argv(),
-                env=plain_environment(self.environment),
-                cwd=self.folder,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+            variables = plain_environment(self.environment)
+            self._launch(self.argv(), variables, log.fileno(), self.folder)
         return self
 
     def start(self, timeout_s: float = READY_TIMEOUT_S) -> "Server":
@@ -228,37 +190,28 @@ class Server:
             return response.status, response.read()
 
     def alive(self) -> bool:
-        return self.process is not None and self.process.poll() is None
+        return self.is_running
 
     def wait(self, timeout_s: float = READY_TIMEOUT_S) -> int:
         """Exit status as a shell shows it: 143 for death by SIGTERM. It may still be starting."""
-        assert self.process is not None, "the server was never started"
         try:
-            code = self.process.wait(timeout_s)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
-            raise ServerFailed(f"no exit within {timeout_s} s\n{self.tail()}") from None
+            code = super().wait(timeout_s)
+        except ClusterError as error:
+            super().kill()
+            raise ServerFailed(str(error)) from None
         return 128 - code if code < 0 else code
 
     def stop(self, how: int = signal.SIGTERM) -> int:
         """Send a signal, and return the exit status, or 0 if it is not running."""
         if not self.alive():
             return 0
-        assert self.process is not None
-        if _IS_WINDOWS:
-            from corum.common.system import children
-
-            {signal.SIGTERM: children.terminate, _SIGKILL: children.kill}[how](self.process)
+        if how == signal.SIGTERM:
+            self.terminate()
+        elif how == 9:  # Windows has no name for it
+            super().kill()
         else:
             self.process.send_signal(how)
         return self.wait(STOP_TIMEOUT_S)
-
-    def kill(self) -> None:
-        self.stop(_SIGKILL)
-
-    def tail(self) -> str:
-        return self.log()[-LOG_TAIL_CHARS:]
 
 
 class ExactServer(Server):

@@ -19,11 +19,13 @@ import subprocess
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import corum
 from corum.client.errors import ClientError
+from corum.client.results import Status
 from corum.home.files.layout import DEFAULT, Home
 from support import buckets, homes, servers
 from support.minio import Relay, account, minio, relaying
@@ -38,7 +40,7 @@ from support.routed_machines import (
     ip,
     router,
 )
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S, agreed_leader, until
 
 PAIR = ("m1", "m2")
 BUCKET = "bucket"
@@ -176,14 +178,11 @@ class TwoSites:
     def leader(self, among: Sequence[str] = PAIR) -> str:
         """Wait until these members agree that one of them leads."""
 
-        def agreed() -> str | None:
-            statuses = {}
-            for name in among:
-                with self.client(name) as client:
-                    statuses[name] = client.status(timeout_s=3)
-            leaders = {status.leader for status in statuses.values()}
-            return next((n for n, s in statuses.items() if leaders == {s.header.member_id}), None)
+        def status_of(name: str) -> Status:
+            with self.client(name) as client:
+                return client.status(timeout_s=3)
 
+        agreed = partial(agreed_leader, among, status_of)
         return until(agreed, complaint=self.logs, every_s=0.2, tolerating=(ClientError,))
 
     def make_leader(self, name: str, among: Sequence[str] = PAIR) -> None:

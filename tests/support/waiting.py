@@ -3,11 +3,12 @@
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
 import corum
+from corum.client.results import Status
 
 T = TypeVar("T")
 WAIT_S = 60.0
@@ -76,3 +77,10 @@ async def until_async(condition: Callable[[], Coroutine[Any, Any, object]]) -> N
     while not await condition():
         assert time.monotonic() < end, "the condition stayed false"
         await asyncio.sleep(0.005)
+
+
+def agreed_leader(members: Iterable[T], status_of: Callable[[T], Status]) -> T | None:
+    """Return the member that all of them name as their leader. Raises ClientError."""
+    statuses = [(member, status_of(member)) for member in members]
+    leaders = {status.leader for _, status in statuses}
+    return next((m for m, status in statuses if leaders == {status.header.member_id}), None)

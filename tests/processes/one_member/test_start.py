@@ -194,7 +194,7 @@ def test_a_config_file_supplies_all_settings(our_program: servers.Program, tmp_p
 
 
 def bare(server: servers.Server, environment: Mapping[str, str], **streams: object) -> None:
-    server.process = subprocess.Popen(  # type: ignore[call-overload]
+    server._process = subprocess.Popen(  # type: ignore[call-overload]
         server.argv(), env=dict(environment), cwd=server.folder, **streams
     )
 

@@ -125,12 +125,6 @@ class Etcd(ExactServer):
         except NOT_YET:
             return False
 
-    def pause(self):
-        self.process.send_signal(signal.SIGSTOP)
-
-    def resume(self):
-        self.process.send_signal(signal.SIGCONT)
-
     def get(self, path, **kw):
         return request("GET", self.client_url + path, **kw)
 

@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from corum.common import system
@@ -43,7 +44,9 @@ if sys.platform == "win32":
 Child = subprocess.Popen[bytes]
 
 
-def start(argv: Sequence[str], variables: Mapping[str, str], output: int) -> Child:
+def start(
+    argv: Sequence[str], variables: Mapping[str, str], output: int, directory: Path | None = None
+) -> Child:
     """Start a program without input. Raises OSError."""
     program = argv[0]
     if sys.platform == "win32" and program == sys.executable and sys.prefix != sys.base_prefix:
@@ -55,6 +58,7 @@ def start(argv: Sequence[str], variables: Mapping[str, str], output: int) -> Chi
         stdout=output,
         stderr=subprocess.STDOUT,
         env=variables,
+        cwd=directory,
     )
 
 
