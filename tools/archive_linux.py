@@ -86,7 +86,10 @@ def add_service(top: Path) -> None:
     folder.mkdir()
     for name in ("claim-disk", "default"):
         shutil.copy(debian_package.SOURCES / name, folder)
-    for unit in debian_package.SOURCES.glob("*.service"):
+    for unit in (
+        *debian_package.SOURCES.glob("*.service"),
+        *debian_package.SOURCES.glob("*.timer"),
+    ):
         text = unit.read_text().replace("/usr/bin/corum", f"{INSTALLED}/corum")
         text = text.replace("/usr/lib/corum/", f"{INSTALLED}/service/")
         (folder / unit.name).write_text(UNIT_MARK + text)

@@ -100,6 +100,7 @@ def _add_files(root: Path) -> None:
         (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
         (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
         (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
+        *((unit, f"usr/lib/systemd/system/{unit.name}") for unit in SOURCES.glob("corum-renew@.*")),
         (SOURCES / "claim-disk", "usr/lib/corum/claim-disk"),
         (SOURCES / "default", "etc/default/etcd"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),

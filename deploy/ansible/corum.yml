@@ -69,7 +69,7 @@
   any_errors_fatal: true
   max_fail_percentage: 0
   serial: 1
-  vars:
+  vars: &packages
     is_archive: "{{ corum_package.endswith('.tar.gz') }}"
     kind: "{{ archive if is_archive | bool else debian }}"
     debian:
@@ -203,10 +203,15 @@
     programs: "{{ hostvars[manager].corum_programs | default({}) }}"
     days: "{{ hostvars[manager].corum_renewal_days | default(60) }}"
     clients: "{{ groups.corum_clients | default([]) }}"
+    own: "{{ corum_logins | list if inventory_hostname in clients else [] }}"
+    renewing: "{{ programs | dict2items | selectattr('value.renewing', 'defined') | selectattr('value.renewing') | map(attribute='key') | list }}"
+    # The manager may be a program's host too, and the key that it makes there must not be copied.
+    first_files: /etc/corum/.first
+    <<: *packages
   tasks:
     - name: Make their users, and renew their certificates
       corum:
-        command: [access, add, "{{ item.key }}", "--output=/etc/corum/{{ item.key }}", "--within={{ days }}"]
+        command: [access, add, "{{ item.key }}", "--output={{ first_files if item.key in renewing else '/etc/corum' }}/{{ item.key }}", "--within={{ days }}"]
         options: "{{ item.value }}"
       vars:
         logins: "{{ clients | intersect(ansible_play_hosts) | map('extract', hostvars, 'corum_logins') | list }}"
@@ -220,11 +225,35 @@
       ansible.builtin.include_tasks: tasks/hand_out.yml
       vars:
         folder: /etc/corum/{{ program }}
+        source: "{{ folder }}"
         reload: "{{ corum_reload[program] | default('') }}"
         # In a dry run, the manager has not written the new files.
         results: "{{ corum_access.results | select('changed') | selectattr('item.key', '==', program) | list }}"
         is_pending: "{{ ansible_check_mode and folder in results | map(attribute='msg') | join }}"
-      loop: "{{ corum_logins | list if inventory_hostname in clients else [] }}"
+      loop: "{{ own | reject('in', renewing) | list }}"
+      loop_control: { loop_var: program }
+
+    - name: Install corum on the other hosts of renewing programs
+      when: inventory_hostname not in groups.corum and own | intersect(renewing) != []
+      block:
+        - name: Keep the Debian package from starting a member
+          ansible.builtin.shell: |
+            if [ "$(systemctl show --value --property=LoadState etcd)" = not-found ]; then systemctl mask etcd; echo masked; fi
+          when: not is_archive | bool
+          register: corum_mask
+          changed_when: corum_mask.stdout != ''
+
+        - name: Install
+          ansible.builtin.include_tasks: tasks/install.yml
+          vars: { corum_home: { stdout: "" } }
+
+    - name: Let the programs renew their files
+      ansible.builtin.include_tasks: tasks/renewing.yml
+      vars:
+        folder: /etc/corum/{{ program }}
+        source: "{{ first_files }}/{{ program }}"
+        has_files: "{{ folder + '/client.crt' in corum_earlier.stdout_lines }}"
+      loop: "{{ own | select('in', renewing) | list }}"
       loop_control: { loop_var: program }
 
     - name: Revoke the replaced certificates of the programs whose hosts have all reloaded

@@ -1,4 +1,5 @@
-# Gives this host the files of `program`, and has the program load them.
+# Gives this host the files of `program` from the manager's folder `source`, and
+# has the program load them.
 
 - name: Say what would happen to {{ program }}
   ansible.builtin.debug:
@@ -11,7 +12,7 @@
   block:
     - name: Read the files of {{ program }}
       ansible.builtin.slurp:
-        src: "{{ folder }}/{{ item }}"
+        src: "{{ source }}/{{ item }}"
       loop: [ca.crt, client.crt, client.key, env]
       delegate_to: "{{ groups.corum_manager[0] }}"
       register: corum_files
@@ -27,7 +28,7 @@
     - name: Write them for the program's user
       ansible.builtin.copy:
         content: "{{ item.content | b64decode }}"
-        dest: "{{ item.source }}"
+        dest: "{{ folder }}/{{ item.item }}"
         owner: "{{ corum_logins[program] }}"
         mode: "0600"
       loop: "{{ corum_files.results }}"

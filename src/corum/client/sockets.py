@@ -44,6 +44,37 @@ def tls_context(tls: Tls | None) -> ssl.SSLContext:
     return context
 
 
+class CurrentContext:
+    """Loads the PEM files again when they have changed. Threads may share it."""
+
+    def __init__(self, tls: Tls | None) -> None:
+        self._tls = tls
+        self._files = [tls.ca_file, tls.cert_file, tls.key_file] if tls else []
+        self._loaded: tuple[list[object], ssl.SSLContext] | None = None
+
+    def get(self) -> ssl.SSLContext:
+        """While the files are missing or do not match, their last content applies.
+
+        Raises OSError if they have never been loaded.
+        """
+        stamps, loaded = self._stamps(), self._loaded
+        if loaded is None or loaded[0] != stamps:
+            try:
+                self._loaded = loaded = stamps, tls_context(self._tls)
+            except OSError:
+                # A renewal may have come between the certificate and the key.
+                return loaded[1] if loaded else tls_context(self._tls)
+        return loaded[1]
+
+    def _stamps(self) -> list[object]:
+        stamps: list[object] = []
+        for file in filter(None, self._files):
+            with suppress(OSError):
+                found = os.stat(file)
+                stamps.append((found.st_ino, found.st_size, found.st_mtime_ns))
+        return stamps
+
+
 def _add_system_cas(context: ssl.SSLContext) -> None:
     """An OpenSSL that is not the system's, such as the archive's, does not know where they are."""
     known = ssl.get_default_verify_paths()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import os
 import ssl
 import time
 from collections.abc import Sequence
@@ -21,6 +23,7 @@ from corum.telemetry.logger import PROBE_NAME
 
 DAY_S: Final = 86_400
 CHAIN_MAX: Final = 8
+RENEWAL_STATE: Final = "renewal.json"
 
 Use = Literal["client port", "peer port", "client", "authority"]
 
@@ -33,6 +36,8 @@ class Expiry:
     CA's."""
     days: float
     """Negative if the certificate has expired."""
+    renewed_life_days: float = math.inf
+    """Its whole life, if `corum access renew` keeps its file current."""
 
 
 @value
@@ -106,7 +111,10 @@ def expiries(
     if not chain:
         return []
     current = chain[0]
-    found = [Expiry(use, owner, _days_left(current))]
+    days = _days_left(current)
+    is_renewed = use == "client" and os.path.exists(Path(owner).parent / RENEWAL_STATE)
+    life_days = days - _days_until(current, "before") if is_renewed else math.inf
+    found = [Expiry(use, owner, days, life_days)]
     while current.issuer != current.subject and len(found) < CHAIN_MAX:
         issuers = [one for one in (*chain[1:], *trusted) if _has_signed(one, current)]
         if not issuers:
@@ -137,6 +145,10 @@ def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
 
 
 def _days_left(certificate: x509.Certificate) -> float:
-    end = getattr(certificate, "not_valid_after_utc", None)  # missing before cryptography 42
-    end = end or certificate.not_valid_after.replace(tzinfo=UTC)
+    return _days_until(certificate, "after")
+
+
+def _days_until(certificate: x509.Certificate, limit: Literal["before", "after"]) -> float:
+    end = getattr(certificate, f"not_valid_{limit}_utc", None)  # missing before cryptography 42
+    end = end or getattr(certificate, f"not_valid_{limit}").replace(tzinfo=UTC)
     return (end.timestamp() - time.time()) / DAY_S

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import click
 from click.core import ParameterSource
 
+from corum.cli.corum import renew
 from corum.cli.corum.home_commands import managing, note, supplied_authority
 from corum.cli.corum.options import home_option, pem_file
 from corum.cli.corum.repeating import Plan, repeatable
@@ -47,6 +48,9 @@ def access() -> None:
     """Give programs access to a cluster of `corum init`, and end it."""
 
 
+access.add_command(renew.renew)
+
+
 @access.command()
 @click.argument("name")
 @click.option("--prefix", multiple=True, help="it may read and write keys with this prefix")
@@ -58,6 +62,9 @@ def access() -> None:
     default=365,
     show_default=True,
     help="life of the certificate",
+)
+@click.option(
+    "--renewing", is_flag=True, help="its folder may renew itself, with `corum access renew`"
 )
 @click.option(
     "--output",
@@ -79,6 +86,7 @@ def add(
     read_prefix: tuple[str, ...],
     admin: bool,
     days: int,
+    renewing: bool,
     output: Path | None,
     common_name: str | None,
     within: int,
@@ -93,15 +101,18 @@ def add(
     """
     from corum.home.admin import access as programs
 
-    has_files = common_name is None or output is not None
+    has_files = common_name is None or output is not None or renewing
     permissions = programs.Permissions.of(prefix, read_prefix, admin)
     folder, until_s = Path(os.path.abspath(output or name)), time.time() + days * DAY_S
     with managing(home, limits_access=True) as manager:
         read_state = partial(programs.state_of, manager, name, folder if has_files else None)
         before = manager.repeat(read_state)
+        if life_s := has_files and renew.life_s(manager, name, renewing, days):
+            until_s = time.time() + life_s
         if has_files:
             add = partial(programs.add, manager, name, permissions, until_s, folder, common_name)
             add = partial(add, if_needed=plan.if_needed, within_s=within * DAY_S)
+            add = partial(add, renewal_life_s=life_s)
             means = f"the settings in {folder / 'env'}"
         else:
             add = partial(programs.enrol, manager, name, permissions, common_name)
@@ -109,6 +120,7 @@ def add(
         find = partial(programs.changes_of, manager, name, permissions, common_name)
         find = partial(find, folder if has_files else None, until_s, within * DAY_S)
         plan.add(partial(manager.repeat, add), *manager.repeat(find))
+        renew.plan_renewals(plan, manager, name, life_s)
         plan.carry_out()
         after = manager.repeat(read_state)
         user = after.program.user if after.program else ""
@@ -167,6 +179,7 @@ def _print_entries(
             | {"expires": [f"{_moment(end_s):%FT%TZ}" for end_s in entry.expires_s]}
             | {"password": entry.has_password}
             | {"presented": [_as_json(row) for row in presented if row.user == entry.user]}
+            | renew.as_json(entry)
             for entry in found
         ]
         click.echo(json.dumps(listed, indent=2))
@@ -177,10 +190,13 @@ def _print_entries(
         remark = " (expired)" if valid_s and valid_s[0] <= now_s else ""
         ends = [f"{_moment(end_s):%F}{remark}" for end_s in valid_s]
         other = "unknown" if entry.has_own_certificates else "no valid certificate"
+        if entry.renewal_life_s:
+            ends.append(f"renews for {entry.renewal_life_s // DAY_S} days")
         expires = ", ".join(dict.fromkeys(ends)) or other
         permissions = printable(", ".join(entry.permissions)) or "none"
         rows.append((entry.name, printable(entry.user), expires, permissions))
     click.echo(table(rows))
+    renew.print_folders(found)
     if names := [entry.name for entry in found if entry.has_password]:
         click.echo(f"With a password, which works beside any valid certificate: {', '.join(names)}")
     _print_presented(found, presented, now_s)
@@ -232,7 +248,8 @@ def _needs_expiring(context: click.Context, option: click.Parameter, given: obje
     "--expiring",
     is_flag=True,
     is_eager=True,
-    help="only revoke its certificates that end soon and have a successor",
+    help="only revoke its certificates that end soon and have a successor, and forget its "
+    "overdue folders",
 )
 @_within_option(callback=_needs_expiring, help="with --expiring: how soon")
 @click.option(
@@ -280,6 +297,7 @@ def remove(
             ending = manager.repeat(partial(programs.expiring, manager, name, within * DAY_S, keep))
             changes = [f"revoke {len(ending)} of the certificates of {name}"] if ending else []
             plan.add(revoke, *changes)
+            renew.plan_forgetting(plan, manager, name)
         else:
             changes = [f"end the access of {name}"] if has_access else []
             plan.add(end_access, *changes)
@@ -331,6 +349,14 @@ def authority() -> None:
     show_default=True,
     help="seconds to wait for all machines in each step",
 )
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0),
+    default=600.0,
+    show_default=True,
+    help="seconds to wait for the folders of renewing programs",
+)
 @home_option
 def rotate(
     side: Side,
@@ -339,6 +365,7 @@ def rotate(
     without: tuple[str, ...],
     force: bool,
     timeout_s: float,
+    wait_s: float,
     home: Home,
 ) -> None:
     """Rotate the certificate authority (CA) of `members` or `clients`, without a restart.
@@ -348,7 +375,8 @@ def rotate(
     run it again.
 
     For `clients`, it pauses after step 1 with exit status 3, until everybody in `corum access list`
-    has new files, and while a program still presents its old certificate.
+    has new files, and while a program still presents its old certificate. It first waits for the
+    renewing programs, which fetch their files.
     """
     from corum.home.admin.holdouts import StillInUse
     from corum.home.admin.rotation import Rotation
@@ -357,7 +385,7 @@ def rotate(
     with managing(home) as manager:
         rotation = Rotation(manager, side, click.echo, timeout_s)
         try:
-            waiting = rotation.run(supplied, force=force, without=without)
+            waiting = rotation.run(supplied, force=force, without=without, wait_s=wait_s)
         except StillInUse as using:
             click.echo(f"Paused. These still present an old certificate: {using}.\n{DELIVERY}")
             _explain_without([*without, *using.names])
@@ -371,7 +399,12 @@ def rotate(
 def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
     names = [login.name for login in waiting]
     click.echo(f"Paused. These have no new files, and would be cut off: {', '.join(names)}.")
-    if programs := [name for name in names if name != "root"]:
+    if renewing := [login.name for login in waiting if login.renewal_life_s]:
+        click.echo(
+            f"The folders of {', '.join(renewing)} fetch theirs with `corum access renew`. `corum "
+            "access list` shows where they are. Then run this command again."
+        )
+    if programs := [name for name in names if name not in ("root", *renewing)]:
         click.echo(
             "Give these programs new files, also those that log in with a password. Restart those "
             "that read ca.crt only once, such as kube-apiserver. Then run this command again:"

@@ -5,4 +5,5 @@ and the store, `access` the programs, and `rotation` the authorities. `logins` l
 concern, and `holdouts` finds those that still use an old certificate.
 `admissions` is the cluster's side of a join, and `replacing` the home's part in
 `corum member replace`. `store_check` tries a store, and `saving` reports on the backup.
+`renewals` answers the programs that renew themselves.
 """

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import stat
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -13,15 +12,17 @@ from typing import Final, Literal
 from corum import Client, errors
 from corum.apps.doctor.findings import CERTIFICATE_WARNING_DAYS
 from corum.client.requests import key_range, range_in_words
-from corum.common.files import make_directories, replacing
-from corum.common.values import MIB, value
+from corum.common.files import make_directories
+from corum.common.values import value
 from corum.home.admin import logins
+from corum.home.admin.renewals import folders_of
 from corum.home.admin.roster_client import Manager
-from corum.home.files import derived, env_files
+from corum.home.files import env_files
 from corum.home.files.layout import lines_of
-from corum.home.trust import certificates, keys
+from corum.home.files.program_folder import ProgramFolder
+from corum.home.trust import certificates, keys, renewals
 from corum.home.trust.refusal import Refused
-from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster, Secrets
+from corum.home.trust.roster import ADOPTED_ROLE, RENEWAL_ROLE, Issued, Program, Roster, Secrets
 
 FILES: Final = ("client.crt", "client.key", "ca.crt", "env")
 """In the order of writing: the certificate shows that the others are this command's."""
@@ -150,10 +151,12 @@ def add(
     *,
     if_needed: bool = False,
     within_s: float = EXPIRING_S,
+    renewal_life_s: int = 0,
 ) -> str:
     """`enrol` a program, and write a new certificate for it. Its earlier ones stay valid.
 
     With `if_needed`, a good certificate in `output` is kept, unless it ends `within_s`.
+    With `renewal_life_s`, the program's folders may renew themselves from now on.
     """
     _require_own_files(output, name, manager.roster())
     nearest = next(folder for folder in (output, *output.parents) if folder.exists())
@@ -166,8 +169,13 @@ def add(
         trust, program = roster.trust["clients"], roster.programs[name]
         if program.user != user:
             raise Refused(f"{name} was removed meanwhile")
+        program.renewal_life_s = renewal_life_s or program.renewal_life_s
+        program.prepare(trust.trusted)
         if if_needed and _has_good_certificate(output, program, trust.newest, until_s, within_s):
             return _texts(output) | {"ca.crt": "".join(trust.trusted)}
+        if program.renewal_life_s:
+            chain = renewals.issue(program, roster, secrets, keys.public_of(key), time.time())
+            return {"ca.crt": "".join(trust.trusted), "client.key": key, "client.crt": chain}
         chain = secrets.authority(trust.newest).issue(user, keys.public_of(key), until_s)
         serial, authority = certificates.first_of(chain).serial_number, trust.newest
         issued = Issued(serial, certificates.expiry_s(chain), certificates.fingerprint(authority))
@@ -179,14 +187,14 @@ def add(
     texts["env"] = _settings(manager.roster(), output)
     for file in FILES:
         if _text(output / file) != texts[file]:
-            _write(output / file, os.fsencode(texts[file]))
+            ProgramFolder(output).write(file, texts[file])
     return user
 
 
 def _settings(roster: Roster, output: Path) -> str:
     """Return the text of the file `env`, with the lines that its owner has added."""
     variables = {
-        "ETCDCTL_ENDPOINTS": ",".join(_endpoints(roster)),
+        "ETCDCTL_ENDPOINTS": ",".join(roster.program_endpoints()),
         "ETCDCTL_CACERT": str(output / "ca.crt"),
         "ETCDCTL_CERT": str(output / "client.crt"),
         "ETCDCTL_KEY": str(output / "client.key"),
@@ -288,27 +296,7 @@ def _require_own_files(output: Path, name: str, roster: Roster) -> None:
 
 
 def _text(path: Path) -> str:
-    """Follow no link: root would copy any file to the folder's owner."""
-    if path.is_symlink() or not path.is_file():
-        return ""
-    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
-        return os.fsdecode(file.read(MIB))
-
-
-def _write(path: Path, content: bytes) -> None:
-    """Keep the owner and mode of an earlier file, so that the program can still read it."""
-    with replacing(path) as file:
-        with suppress(FileNotFoundError, PermissionError):
-            old = path.lstat()
-            if stat.S_ISREG(old.st_mode):
-                os.fchown(file.fileno(), old.st_uid, old.st_gid)
-                os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
-        file.write(content)
-
-
-def _endpoints(roster: Roster) -> list[str]:
-    """A tiebreaker serves programs only if no other voter is left, as after a recovery."""
-    return [place.client_url for place in roster.preferred_voters()] or derived.endpoints(roster)
+    return ProgramFolder(path.parent).text(path.name)
 
 
 def _grant(manager: Manager, user: str, permissions: Permissions) -> None:
@@ -393,7 +381,8 @@ def expiring(manager: Manager, name: str, within_s: float, kept: Path | None) ->
     """
     if logins.unrecorded_user(manager, name):
         return []
-    successors = all_issued = _program(manager.roster(), name).issued
+    program = _program(manager.roster(), name)
+    successors = all_issued = program.issued
     if kept is not None:
         serial = None
         with suppress(ValueError):
@@ -403,7 +392,7 @@ def expiring(manager: Manager, name: str, within_s: float, kept: Path | None) ->
             raise Refused(f"{kept} has no valid certificate of {name}: see `corum access add`")
     last_s = max((issued.expires_s for issued in successors), default=0)
     limit_s = min(last_s, time.time() + within_s)
-    return [issued for issued in all_issued if issued.expires_s < limit_s]
+    return [issued for issued in program.issued_by_hand() if issued.expires_s < limit_s]
 
 
 def revoke(name: str, ending: Sequence[Issued], roster: Roster, _: Secrets) -> None:
@@ -429,6 +418,8 @@ class Entry:
     """Whether it may have certificates that corum has not issued."""
     has_password: bool | None
     is_in_roster: bool
+    renewal_life_s: int = 0
+    folders: Sequence[renewals.Folder] = ()
 
 
 def entries(manager: Manager) -> list[Entry]:
@@ -444,9 +435,11 @@ def entries(manager: Manager) -> list[Entry]:
             login.user,
             permissions_of(manager.client, login.user),
             [issued.expires_s for issued in login.issued if issued.authority in trusted],
-            has_own_certificates=accepts_unknown and not login.issued,
+            has_own_certificates=accepts_unknown and not login.has_files,
             has_password=None if with_password is None else login.user in with_password,
             is_in_roster=login.is_in_roster,
+            renewal_life_s=login.renewal_life_s,
+            folders=folders_of(manager.client, roster, login.name),
         )
         for login in logins.all_logins(manager, roster)
         if login.user != logins.ROOT or has_root
@@ -454,12 +447,14 @@ def entries(manager: Manager) -> list[Entry]:
 
 
 def permissions_of(client: Client, user: str) -> list[str]:
-    """Describe what all roles of a user allow."""
+    """Describe what all roles of a user allow, apart from renewals."""
     found: list[str] = []
     with suppress(errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND):
         for role in client.auth.roles_of(user):
             permitted = [] if role == "root" else client.auth.permissions_of(role)
             if role == "root":
                 found.append("admin")
+            if role == RENEWAL_ROLE + user:
+                permitted = [one for one in permitted if not renewals.is_own_key(*one[1:])]
             found += [f"{how} {range_in_words(key, end)}" for how, key, end in permitted]
     return found

@@ -14,6 +14,7 @@ from typing import Final
 from corum.backend import schema
 from corum.client.http import Http
 from corum.common.values import value
+from corum.home.admin.renewals import folders_of
 from corum.home.admin.roster_client import Manager, connection
 from corum.home.trust import certificates
 from corum.home.trust.roster import INVITED_USER, MACHINE_USER, NAME, Issued, Roster
@@ -28,13 +29,19 @@ class Login:
     """The name that `corum access` takes."""
     user: str
     issued: list[Issued]
+    """Without its renewals."""
     is_in_roster: bool
+    renewal_life_s: int = 0
+
+    @property
+    def has_files(self) -> bool:
+        return bool(self.issued or self.renewal_life_s)
 
 
 def all_logins(manager: Manager, roster: Roster) -> list[Login]:
     """Return the roster's programs and all other users, by name. Raises ClientError."""
     found = [
-        Login(name, program.user, program.issued, is_in_roster=True)
+        Login(name, program.user, program.issued_by_hand(), True, program.renewal_life_s)
         for name, program in roster.programs.items()
         if program.user
     ]
@@ -72,10 +79,17 @@ def without_new_files(manager: Manager, roster: Roster) -> list[Login]:
     Root gets no files, so it counts only if its programs may have certificates from elsewhere.
     """
     new = certificates.fingerprint(roster.trust["clients"].newest)
+
+    def has_new_files(login: Login) -> bool:
+        if login.renewal_life_s:
+            folders = folders_of(manager.client, roster, login.name)
+            return {folder.authority for folder in folders} == {new}
+        return any(issued.authority == new for issued in login.issued)
+
     return [
         login
         for login in all_logins(manager, roster)
-        if all(issued.authority != new for issued in login.issued)
+        if not has_new_files(login)
         and (login.user != ROOT or is_supplied(roster.trust["clients"].current))
     ]
 

@@ -24,7 +24,6 @@ from corum.home.trust.certificates import DAY_S
 from corum.home.trust.invitation import Invitation
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
-    FORMAT,
     Invited,
     Machine,
     Place,
@@ -39,6 +38,7 @@ from corum.telemetry.samples import Samples
 INVITATION_LIFE_MAX_S: Final = 7 * DAY_S
 STEWARD_RELEASE_MIN: Final = (0, 6)
 """An earlier steward neither reads a roster with names nor reports on the store."""
+TWO_SITES_FORMAT: Final = 3
 LATER_KINDS: Final = (kinds.AZURE, kinds.GOOGLE)
 LATER_KINDS_RELEASE_MIN: Final = (0, 8)
 
@@ -117,7 +117,7 @@ def _mark(
         raise Refused("a tiebreaker votes, and a replica does not: choose one")
     if not set(roster.preferred_voters()) - {place}:
         raise Refused("no other voter could lead: first add one that is no tiebreaker")
-    require_newest_format(manager, roster, readers)
+    require_format(manager, roster, readers, TWO_SITES_FORMAT)
     roster.tiebreakers.append(place.name)
     return True
 
@@ -262,13 +262,15 @@ def change_names(manager: Manager, added: Sequence[str], removed: Sequence[str])
     manager.repeat(partial(manager.change, edit))
 
 
-def require_newest_format(manager: Manager, roster: Roster, machines: Sequence[Machine]) -> None:
+def require_format(
+    manager: Manager, roster: Roster, machines: Sequence[Machine], needed: int
+) -> None:
     """Refuse a change that a machine's steward could not read. Raises Blocked, too."""
-    if roster.format == FORMAT:
+    if roster.format >= needed:
         return
     for place in (machine.place for machine in machines):
         metrics, release = _metrics_and_release(manager, place)
-        if metrics.total("corum_home_roster_format_max") >= FORMAT:
+        if metrics.total("corum_home_roster_format_max") >= needed:
             continue
         # Just after an upgrade, a member still serves the metrics of the earlier steward.
         is_current = metrics.total("corum_home_checked_timestamp_seconds") > metrics.total(STARTED)

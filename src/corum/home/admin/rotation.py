@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -49,11 +50,17 @@ class Rotation:
         self._retry = partial(retry, report=report, timeout_s=timeout_s)
 
     def run(
-        self, supplied: Authority | None, *, force: bool, without: Collection[str] = ()
+        self,
+        supplied: Authority | None,
+        *,
+        force: bool,
+        without: Collection[str] = (),
+        wait_s: float = 0,
     ) -> list[Login]:
         """Go on as far as possible. Return the programs that need new certificates first.
 
         The rotation does not wait for the programs that `without` names, and with `force` for none.
+        Renewing programs get `wait_s` to fetch their files.
         Raises StillInUse if a program has new files, but presents an old certificate.
         """
         manager = self._manager
@@ -75,11 +82,14 @@ class Rotation:
             self._retry(self._check)
             self._report(f"Step {step} of 3: {STEPS[step]}.")
             if step == 1 and self._side == "clients":
-                lacking = self._retry(partial(without_new_files, manager, roster))
                 # Without a move, the authority is to sign for nothing but corum.
                 skipped = without if roster.has_moved_in else (*without, ROOT)
+                is_careful = not force and not _has_expired(roster.trust["clients"])
+                if is_careful:
+                    self._await_folders(roster, skipped, wait_s)
+                lacking = self._retry(partial(without_new_files, manager, roster))
                 waiting = [login for login in lacking if login.name not in skipped]
-                if not force and not _has_expired(roster.trust["clients"]):
+                if is_careful:
                     if waiting:
                         return waiting
                     if using := self._retry(
@@ -91,6 +101,18 @@ class Rotation:
                     self._report(f"Going on without new files for {names}.")
             self._retry(partial(manager.change, partial(self._advance, step)))
         return []
+
+    def _await_folders(self, roster: Roster, skipped: Collection[str], wait_s: float) -> None:
+        """Wait while only renewing programs lack new files."""
+
+        def require_renewed() -> None:
+            lacking = without_new_files(self._manager, roster)
+            names = [login.name for login in lacking if login.name not in skipped]
+            if names and roster.renewing().keys() >= set(names):
+                raise Blocked(f"`corum access renew` is due for {', '.join(names)}", pause_s=1)
+
+        with suppress(Refused):
+            retry(require_renewed, self._report, wait_s)
 
     def _require_all(self, roster: Roster) -> None:
         """Raise Blocked if a machine is down, and Refused if a member would be left behind."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -48,6 +49,17 @@ def serials_in(paths: Sequence[Path]) -> frozenset[int]:
     """Raises Refused."""
     lists = [found for path in paths for found in lists_in(path)]
     return frozenset(entry.serial_number for found in lists for entry in found)
+
+
+def in_force(home: Home) -> frozenset[int]:
+    """Return what the member refuses if it has an operator's list, or nothing. Raises Refused."""
+    path = home.path / JOINED
+    return _cached_serials(path, _stamp(path)) if home.has(JOINED) else frozenset()
+
+
+@lru_cache(maxsize=1)
+def _cached_serials(path: Path, _stamp: tuple[int, ...]) -> frozenset[int]:
+    return serials_in([path])
 
 
 def require_unrevoked(chain: str, serials: Collection[int]) -> None:

@@ -20,7 +20,7 @@ from corum.home.files import derived, layout, revocations
 from corum.home.files.layout import Home
 from corum.home.trust import certificates
 from corum.home.trust.refusal import Refused
-from corum.home.trust.roster import ADOPTED_ROLE, Issued, Program, Roster
+from corum.home.trust.roster import ADOPTED_ROLE, RENEWAL_ROLE, Issued, Program, Roster
 from corum.pb.codec.records import Permission
 
 REVOKED_MAX: Final = 2_000
@@ -115,7 +115,7 @@ def permissions_in(users: AuthStore, name: str) -> list[str]:
     for role in users.user_get(name):
         if role == ROOT:
             found.append("admin")
-        elif role in users.role_list():
+        elif role in users.role_list() and role != RENEWAL_ROLE + name:
             for permission in users.role_get(role):
                 access = _ACCESS.get(permission.kind, "nothing on")
                 found.append(f"{access} {range_in_words(*permission.bounds)}")

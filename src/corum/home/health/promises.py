@@ -31,7 +31,7 @@ from corum.home.files import derived, env_files, layout
 from corum.home.files.ignored_settings import idle_lines
 from corum.home.files.layout import Home
 from corum.home.files.service import Service
-from corum.home.health import in_use
+from corum.home.health import in_use, renewals
 from corum.home.trust import certificates
 from corum.home.trust.certificates import DAY_S
 from corum.home.trust.refusal import Refused
@@ -256,7 +256,11 @@ def expiries(home: Home, roster: Roster, now_s: float) -> Iterator[Expiry]:
         yield Expiry("authority", side, certificates.chain_expiry_s(trust.current))
     trusted = set(map(certificates.fingerprint, roster.trust["clients"].trusted))
     for name, program in sorted(roster.programs.items()):
-        if program.issued:
+        if program.renewal_life_s:  # `renewals` checks its folders
+            ends_s = [one.expires_s for one in program.issued_by_hand() if one.authority in trusted]
+            if ends_s := [end_s for end_s in ends_s if end_s > now_s]:
+                yield Expiry("program", name, min(ends_s), has_successor=True)
+        elif program.issued:
             ends_s = [issued.expires_s for issued in program.issued if issued.authority in trusted]
             last_s = max(ends_s, default=0)
             next_s = min((end_s for end_s in ends_s if end_s > now_s), default=last_s)
@@ -296,12 +300,13 @@ def _certificates(site: Site) -> Iterator[Finding]:
         presented = gather(connection(site.home, roster))
         yield from in_use.findings(roster, everybody, presented.rows, site.now_s)
         yield from _without_files(everybody, roster)
+        yield from renewals.check(site.client, roster, site.now_s)
 
 
 def _without_files(everybody: list[logins.Login], roster: Roster) -> Iterator[Finding]:
     """Name the programs and users for which `corum access add` has made no certificate."""
     found = [login for login in everybody if login.user != logins.ROOT]
-    if not (names := [login.name for login in found if not login.issued]):
+    if not (names := [login.name for login in found if not login.has_files]):
         return
     meaning = "They can connect only with a password and another program's certificate."
     if logins.accepts_unknown_certificates(roster):

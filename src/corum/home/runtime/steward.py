@@ -18,11 +18,13 @@ from corum.client.options import Options
 from corum.client.sockets import connect_error
 from corum.common.retry import Blocked
 from corum.home.admin import access, admissions
+from corum.home.admin.renewals import Desk
 from corum.home.admin.roster_client import ClientMailbox, Manager, as_root, connection
 from corum.home.files import derived, revocations
 from corum.home.files.layout import Home
 from corum.home.files.roster_file import RosterFile
 from corum.home.runtime.catching_up import catch_up, take_handed_over
+from corum.home.trust import renewals
 from corum.home.trust.invitation import REFUSAL, TAKEN
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import (
@@ -124,10 +126,15 @@ class Steward:
         self._connected: Client | None = None
         self._endpoints: tuple[str, ...] = ()
         self._revocations = revocations.Joiner(home)
+        self._desk = Desk()
+        self._renewals: dict[str, int] = {}
+        """The revisions of the programs' keys in the last round."""
         self._checked_s = 0.0
         self._file = RosterFile(home)
         """The home's roster as it was last installed. Commands write that file too."""
         self._roster: Roster | None = None
+        self._roster_revision = 0
+        """The revision at which the cluster was last found to have this roster."""
         self._machine: Machine | None = None
         self._everyone: Options | None = None
         self._seen: list[object] | None = None
@@ -173,16 +180,17 @@ class Steward:
             self._watch.close()
         self._watch = None
 
-    def _revisions(self, client: Client, key: str, *, prefix: bool) -> list[object]:
+    def _revisions(self, client: Client, key: str, *, prefix: bool) -> dict[str, int]:
         found = client.range(key, prefix=prefix, keys_only=True)
         after = found.header.revision + 1
         self._changes = partial(client.watch, key, prefix=prefix, revision=after)
-        return [(one.key, one.mod_revision) for one in found]
+        return {one.key.decode(errors="replace"): one.mod_revision for one in found}
 
     def _round(self, now_s: float) -> None:
         is_changed = self._file.has_changed()
         if is_changed or self._seen is None or abs(now_s - self._checked_s) > RECHECK_S:
             self._checked_s, self._seen = now_s, None
+            self._desk.forget()
             self._install(now_s)
         self._join_revocations()
         roster, machine, everyone = self._roster, self._machine, self._everyone
@@ -223,7 +231,7 @@ class Steward:
         return self._connected
 
     def _follow(self, client: Client, roster: Roster, machine: Machine) -> None:
-        state = self._revisions(client, KEY, prefix=False)
+        state: list[object] = [self._revisions(client, KEY, prefix=False)]
         if state != self._seen:
             if ClientMailbox(client).get(KEY) != self._file.document:
                 self._catch_up(client, may_sign=False)
@@ -232,19 +240,34 @@ class Steward:
                 self._seen = None if machine.has_voted else state
 
     def _keep(self, manager: Manager, roster: Roster, machine: Machine, now_s: float) -> None:
+        """Programs' requests change keys all the time, and must not cause a check of all else."""
+        found = self._revisions(manager.client, PREFIX, prefix=True)
+        theirs = {key: found.pop(key) for key in list(found) if key.startswith(renewals.PREFIX)}
+        if theirs != self._renewals:
+            self._renewals = theirs
+            self._end_watch()  # it may hold many events, and each would cause a round
+        self._keep_roster(manager, roster, machine, [found], now_s)
+        # Requests are judged by the roster at this revision, or their answers are not stored.
+        is_current = self._roster_revision == found.get(KEY) and self._roster is roster
+        if is_current and not self._desk.attend(manager, roster, theirs | {KEY: found[KEY]}, now_s):
+            self._changes = None
+
+    def _keep_roster(
+        self, manager: Manager, roster: Roster, machine: Machine, state: list[object], now_s: float
+    ) -> None:
         client = manager.client
-        state = self._revisions(client, PREFIX, prefix=True)
         if not all(one.has_voted or one.place.is_replica for one in roster.machines):
             state += client.members()  # a new voter shows only there
             self._changes = None
         if state == self._seen:
             return
-        self._seen = None
+        self._seen, self._roster_revision = None, 0
         found = client.range(PREFIX, prefix=True)
         stored = {one.key.decode(errors="replace"): one.value for one in found}
         if stored.get(KEY) != self._file.document:
             self._catch_up(client, may_sign=True)
             return
+        self._roster_revision = next(one.mod_revision for one in found if one.key == KEY.encode())
         cluster_id, has_space = found.header.cluster_id, True
         try:
             if roster.past.cluster_id != cluster_id:  # an earlier release has signed it

@@ -129,7 +129,7 @@ class Authority:
 
 
 def serial_of(user: str) -> int:
-    """Return the serial number of a machine's or an invitation's login.
+    """Return the serial number of a machine's or an invitation's login, or of a program's renewals.
 
     An authority signs one login for each such user. A voter signs its own, so the others could not
     revoke a random number.
@@ -154,6 +154,15 @@ def anchors(chains: Iterable[str]) -> str:
 
 def public_key(chain: str) -> str:
     return keys.public_text(first_of(chain).public_key())
+
+
+def public_keys(text: str) -> list[str]:
+    """Return the keys of all certificates in a CA file. Raises ValueError."""
+    return [keys.public_text(link.public_key()) for link in _all_of(text)]
+
+
+def serial_number(chain: str) -> int:
+    return first_of(chain).serial_number
 
 
 def fingerprint(chain: str) -> str:

@@ -55,6 +55,14 @@ def verifying(public: str) -> Verifying:
     raise ValueError("the key is not RSA, ECDSA or Ed25519")
 
 
+def require_plain(public: str) -> None:
+    """Accept only what `public_of(new_key())` returns. Raises ValueError."""
+    loaded = _public(public)
+    is_usual = isinstance(loaded, ec.EllipticCurvePublicKey) and loaded.curve.name == "secp256r1"
+    if not is_usual or public_text(loaded) != public:
+        raise ValueError("expected a P-256 key in PEM format")
+
+
 def normalized(key: str) -> str:
     """Return only the private key of a PEM file. Raises ValueError."""
     return _text(signing(key))

@@ -134,6 +134,8 @@ def _merge_program(
     roster: Roster, other: Roster, name: str, theirs: Program, *, is_fork: bool
 ) -> None:
     """Keep the other history's certificates on record, so that a later removal revokes them."""
+    if is_fork and theirs.enrolment in roster.past.removed:
+        other.end(theirs)  # this revokes the certificates of which the removal has not known
     program = roster.programs.setdefault(name, theirs)
     revoked = [issued for issued in program.issued if issued in other.revoked]
     if program.enrolment in other.past.removed or (revoked and program.user != theirs.user):
@@ -146,6 +148,7 @@ def _merge_program(
     program.lives = max(program.lives, theirs.lives)
     has_shared = any(issued in theirs.issued for issued in program.issued)
     if is_fork and program.user and (has_shared or program.enrolment == theirs.enrolment):
+        program.renewal_life_s = program.renewal_life_s or theirs.renewal_life_s
         known = {*program.issued, *roster.revoked}
         if renewals := [issued for issued in theirs.issued if issued not in known]:
             program.issued = sorted(program.issued + renewals, key=lambda issued: issued.expires_s)

@@ -22,11 +22,11 @@ from corum.home.trust.certificates import Authority
 from corum.home.trust.refusal import Refused
 from corum.stores.kinds import endpoint_in
 
-FORMAT: Final = 3
-_ADDED_FIELDS: Final = {2: ("names", "has_moved_in"), 3: ("tiebreakers", "witness")}
+FORMAT: Final = 4
+_ADDED_FIELDS: Final = {2: ("names", "has_moved_in"), 3: ("tiebreakers", "witness"), 4: ()}
 """A roster has the lowest format that holds its content: 0.5.0 reads 1, and 0.6.0 also reads 2.
 
-An older format is read with the defaults of these fields.
+An older format is read with the defaults of these fields. Format 4 has a renewing program.
 """
 LOOPBACK_IPS: Final = ("127.0.0.1", "::1")
 LOOPBACK: Final = ("localhost", *LOOPBACK_IPS)
@@ -40,6 +40,8 @@ MACHINE_USER: Final = "corum-machine-"
 INVITED_USER: Final = "corum-invited-"
 ADOPTED_ROLE: Final = "corum-program-"
 """Begins the role of a common name: a role of its own name may belong to other users too."""
+RENEWAL_ROLE: Final = "corum-renewal-"
+"""Begins the role that lets a program use the keys of its renewals."""
 REMOVED_ROLE: Final = "corum-removed-"
 """Begins an empty role that marks a user for removal, while a full cluster refuses a new roster."""
 BACKUP: Final = "backup"
@@ -174,6 +176,26 @@ class Program:
     """A random word and the user, which alone may be added again, or in another history."""
     issued_s: float = 0
     """When `access add` made its newest certificate, or 0: earlier releases drop this field."""
+    renewal_life_s: int = 0
+    """The life of the certificates that its folders may get by themselves; see `renewals`."""
+
+    def serial_under(self, authority: str) -> int:
+        """Return the serial number of all renewals by the authority with this fingerprint."""
+        return certificates.serial_of(f"{self.enrolment} {authority}")
+
+    def issued_by_hand(self) -> list[Issued]:
+        """Leave out the entries that stand for all renewals, and last as long as an authority."""
+        return [one for one in self.issued if one.serial != self.serial_under(one.authority)]
+
+    def prepare(self, authorities: Iterable[str]) -> None:
+        """Give it an enrolment, and list the serial numbers that its renewals will have."""
+        if self.user and not self.enrolment:
+            self.enrolment = f"{token_hex(8)} {self.user}"
+        for chain in authorities if self.renewal_life_s else ():
+            name = certificates.fingerprint(chain)
+            issued = Issued(self.serial_under(name), certificates.expiry_s(chain), name)
+            if issued not in self.issued:
+                self.issued.append(issued)
 
 
 @dataclass
@@ -292,7 +314,7 @@ class Roster:
     @property
     def format(self) -> int:
         used = (n for n, names in _ADDED_FIELDS.items() for name in names if getattr(self, name))
-        return max(used, default=1)
+        return 4 if self.renewing() else max(used, default=1)
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -312,12 +334,21 @@ class Roster:
         voters = [machine.place for machine in machines if not machine.place.is_replica]
         return [place for place in voters if place.name not in self.tiebreakers]
 
+    def program_endpoints(self) -> list[str]:
+        """A tiebreaker serves programs only if no other voter is left, as after a recovery."""
+        places = self.preferred_voters() or [one.place for one in self.machines if one.has_voted]
+        return [place.client_url for place in places]
+
+    def renewing(self) -> dict[str, Program]:
+        return {name: one for name, one in self.programs.items() if one.renewal_life_s}
+
     def end(self, program: Program) -> None:
         """Revoke a program's certificates, and forget its user."""
         self.revoked += program.issued
         if program.enrolment:
             self.past.removed.append(program.enrolment)
         program.user, program.issued, program.permissions, program.enrolment = "", [], None, ""
+        program.renewal_life_s = 0
 
     def forget_revocations(self, secrets: Secrets, now_s: float) -> None:
         """Drop those of retired authorities, and of the expired ones all but `EXPIRED_MAX`."""
@@ -372,8 +403,7 @@ class Roster:
         self.tiebreakers = sorted(names.intersection(self.tiebreakers))
         del self.past.removed[:-REMOVED_MAX]
         for program in self.programs.values():
-            if program.user and not program.enrolment:
-                program.enrolment = f"{token_hex(8)} {program.user}"
+            program.prepare(self.trust["clients"].trusted)
         used = self.authorities()
         secrets.authorities = {name: secrets.authorities[name] for name in sorted(used)}
         recipients = {one.user: one.keys["sealing"] for one in self.machines if one.has_voted}

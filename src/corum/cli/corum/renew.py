@@ -1,0 +1,146 @@
+"""`corum access renew`, and what the other `access` commands need for renewing programs."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+from click.core import ParameterSource
+
+from corum.cli.corum.home_commands import note
+from corum.client.errors import ClientError
+from corum.common.plain_text import printable, table
+from corum.common.values import JsonObject
+from corum.home.trust.refusal import Refused
+
+if TYPE_CHECKING:
+    from corum.cli.corum.repeating import Plan
+    from corum.home.admin.access import Entry
+    from corum.home.admin.roster_client import Manager
+
+DAY_S: Final = 86_400
+AFTER_FAILURE_S: Final = 60.0
+"""Each refusal counts against the requests that all folders of the program may send."""
+
+
+@click.command()
+@click.argument(
+    "folder", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
+)
+@click.option(
+    "--reload",
+    metavar="COMMAND",
+    envvar="CORUM_RELOAD",
+    help="shell command that makes the program load new files; $CORUM_CHANGED names them",
+)
+@click.option(
+    "--every",
+    "every_s",
+    metavar="SECONDS",
+    type=click.FloatRange(min=1),
+    help="keep running, and check at this interval",
+)
+@click.option("--force", is_flag=True, help="renew the certificate even if that is not due")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    default=60.0,
+    show_default=True,
+    help="seconds to wait for the cluster",
+)
+def renew(
+    folder: Path, reload: str | None, every_s: float | None, force: bool, timeout_s: float
+) -> None:
+    """Keep the folder DIR of `access add --renewing` current, on the program's machine.
+
+    After a third of the certificate's life, it gets another, with a new key. It also follows a
+    rotation of the CA, and changes of the endpoints. Run it every few minutes, as the timer
+    corum-renew@NAME.timer does.
+    """
+    from corum.home.files.program_folder import ProgramFolder
+    from corum.home.runtime.renewer import Renewer
+
+    renewer, shown_s = Renewer(ProgramFolder(folder), reload, click.echo), 0.0
+    while True:
+        try:
+            end_s = renewer.run(timeout_s, force=force)
+        except (Refused, ClientError, OSError) as error:
+            if every_s is None:
+                raise click.ClickException(str(error)) from None
+            note(f"Error: {error}")
+            time.sleep(max(every_s, AFTER_FAILURE_S))
+            continue
+        if end_s != shown_s:
+            click.echo(f"{folder} is current. Its certificate lasts until {_minute(end_s)}.")
+        if every_s is None:
+            return
+        shown_s, force = end_s, False
+        time.sleep(every_s)
+
+
+def _minute(time_s: float) -> str:
+    return f"{datetime.fromtimestamp(time_s, UTC):%F %R} UTC"
+
+
+def life_s(manager: Manager, name: str, renewing: bool, days: int) -> int:
+    """Return the life that `access add` gives to renewals, or 0. Raises Refused, ClientError.
+
+    A renewing program stays one, and keeps its life unless the command has --days.
+    """
+    from corum.home.admin.reconfiguring import require_format
+    from corum.home.trust.renewals import ROSTER_FORMAT
+
+    roster = manager.repeat(manager.roster)
+    if program := roster.renewing().get(name):
+        source = click.get_current_context().get_parameter_source("days")
+        return program.renewal_life_s if source == ParameterSource.DEFAULT else days * DAY_S
+    if not renewing:
+        return 0
+    manager.repeat(partial(require_format, manager, roster, roster.machines, ROSTER_FORMAT))
+    return days * DAY_S
+
+
+def plan_renewals(plan: Plan, manager: Manager, name: str, life_s: int) -> None:
+    """Follow the step that stores `life_s` with a wait until the program can renew."""
+    from corum.home.admin.renewals import require_open
+
+    if life_s:
+        known = manager.repeat(manager.roster).programs.get(name)
+        is_new = known is None or known.renewal_life_s != life_s
+        changes = [f"let {name} renew itself, for {life_s // DAY_S} days at a time"]
+        wait = partial(manager.repeat, partial(require_open, manager, name))
+        plan.add(wait, *(changes if is_new else ()))
+
+
+def plan_forgetting(plan: Plan, manager: Manager, name: str) -> None:
+    from corum.home.admin.renewals import forget_overdue
+
+    def forget() -> None:
+        for place in manager.repeat(partial(forget_overdue, manager, name)):
+            click.echo(f"Forgot the overdue folder {printable(place)}. Its key stays valid.")
+
+    places = manager.repeat(partial(forget_overdue, manager, name, is_trial=True))
+    plan.add(forget, *(f"forget the overdue folder {printable(place)}" for place in places))
+
+
+def as_json(entry: Entry) -> JsonObject:
+    ends = {one.usage.place: datetime.fromtimestamp(one.expires_s, UTC) for one in entry.folders}
+    return {
+        "renewal_days": entry.renewal_life_s // DAY_S,
+        "folders": {place: f"{end:%FT%TZ}" for place, end in ends.items()},
+    }
+
+
+def print_folders(entries: list[Entry]) -> None:
+    rows = [
+        (entry.name, printable(folder.usage.place), _minute(folder.expires_s))
+        for entry in entries
+        for folder in entry.folders
+    ]
+    if rows:
+        click.echo("\n" + table([("RENEWING", "FOLDER", "EXPIRES"), *rows]))

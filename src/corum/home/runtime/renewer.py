@@ -1,0 +1,306 @@
+"""`corum access renew`: keeps a program's folder current, on the program's machine.
+
+A run has three steps, and each continues from what an interrupted run has left:
+
+1. It fetches what is due, and writes each part only after a connection with it has worked.
+2. It has the program load the files that have changed.
+3. It reports to the cluster what the program uses. Doctor and a rotation go by that report.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal
+
+import msgspec
+
+from corum import Client, errors
+from corum.client.errors import ClientError, Unreachable
+from corum.client.options import Options
+from corum.client.requests import mod_revision, put, version
+from corum.common.files import locked
+from corum.common.plain_text import printable
+from corum.common.retry import Blocked
+from corum.home.admin.roster_client import ClientMailbox, Report, retry, temporary_login
+from corum.home.files import env_files
+from corum.home.files.layout import lines_of
+from corum.home.files.program_folder import CA, CERTIFICATE, KEY, SETTINGS, STATE, ProgramFolder
+from corum.home.trust import certificates, keys, renewals
+from corum.home.trust.refusal import Refused
+from corum.home.trust.renewals import Answer, Ledger, Notice, Request, Usage
+
+ENDPOINTS: Final = "ETCDCTL_ENDPOINTS"
+ANSWER_S: Final = 20.0
+TURN_S: Final = 1.0
+RELOAD_S: Final = 300.0
+SILENT: Final = "no voter has answered: they must run with `corum member run --home`"
+
+
+@dataclass
+class State:
+    """The file `STATE`. Without it, the folder renews at once."""
+
+    key: str = ""
+    """The id of the key that was last made here."""
+    place: str = ""
+    """Where that was. A copy of the folder makes a key of its own."""
+    life_s: int = 0
+    loaded: dict[str, str] = field(default_factory=dict[str, str])
+    """The digests of the files that the program has."""
+    has_reload: bool = False
+    reported: str = ""
+    format: Literal[1] = 1
+
+
+@dataclass
+class Files:
+    ca: str
+    chain: str
+    key: str = field(repr=False)
+    endpoints: list[str]
+
+    @staticmethod
+    def read(folder: ProgramFolder) -> Files:
+        """Raises Refused, OSError."""
+        ca, chain, key = map(folder.text, (CA, CERTIFICATE, KEY))
+        try:
+            listed = env_files.parse(folder.text(SETTINGS), literal_lines=[]).get(ENDPOINTS, "")
+            if not (ca and chain and key and listed):
+                raise ValueError(f"it needs {CA}, {CERTIFICATE}, {KEY}, and {ENDPOINTS} in env")
+            certificates.public_keys(ca)
+            if certificates.public_key(chain) != keys.public_of(key):
+                raise ValueError(f"{KEY} does not belong to {CERTIFICATE}")
+            return Files(ca, chain, key, list(Options(listed).endpoints))
+        except ValueError as error:
+            raise Refused(
+                f"{folder.path} is not a complete folder of `corum access add`: {error}"
+            ) from None
+
+    @property
+    def user(self) -> str:
+        return certificates.common_name(self.chain)
+
+    @property
+    def key_id(self) -> str:
+        return renewals.key_id(certificates.public_key(self.chain))
+
+    @contextmanager
+    def connected(self) -> Generator[Client]:
+        with (
+            temporary_login(self.ca, self.chain, self.key) as tls,
+            Client.from_options(Options(self.endpoints, tls=tls)) as client,
+        ):
+            yield client
+
+    def try_out(self) -> None:
+        """Raises ClientError."""
+        with self.connected() as client:
+            client.get(renewals.NOTICE_KEY)
+
+
+class Renewer:
+    """One run. Methods raise Refused, ClientError, OSError."""
+
+    def __init__(self, folder: ProgramFolder, reload: str | None, report: Report) -> None:
+        self._folder, self._reload, self._report = folder, reload, report
+        self._place = f"{socket.gethostname()}:{folder.path}"[:300]
+        self._state = State()
+
+    def run(self, timeout_s: float, *, force: bool = False) -> float:
+        """Return when the folder's certificate ends."""
+        with locked(self._folder.path):
+            files = Files.read(self._folder)
+            found = renewals.decoded(self._folder.text(STATE).encode(), State)
+            self._state = state = found or State(loaded=self._digests())
+            state.has_reload |= self._reload is not None
+            if force:
+                state.key = ""
+            self._save()
+            try:
+                with self._explained(files):
+                    notice = retry(self._follow_authority, self._report, timeout_s)
+                problem = self._follow_endpoints(notice)
+            finally:
+                self._load()
+            with self._explained(files):
+                retry(lambda: self._confirm(notice), self._report, timeout_s)
+            if problem:
+                raise Refused(problem)
+            return certificates.expiry_s(self._folder.text(CERTIFICATE))
+
+    @contextmanager
+    def _explained(self, files: Files) -> Generator[None]:
+        advice = "see `corum access list` and `corum doctor` on a voter"
+        try:
+            yield
+        except (errors.AUTH_PERMISSION_DENIED, errors.USER_NOT_FOUND):
+            raise Refused(
+                f"{printable(files.user)} may not renew: it was removed, was added without "
+                f"--renewing, or has misused its key for requests; {advice}"
+            ) from None
+        except _Rejected as error:
+            has_expired = certificates.expiry_s(files.chain) <= time.time()
+            cause = "has expired" if has_expired else "may be revoked, or have missed a rotation"
+            raise Refused(
+                f"{error}. The certificate {cause}. For new files, run `corum access add NAME` on "
+                "a voter"
+            ) from None
+
+    # ---- step 1
+
+    def _follow_authority(self) -> Notice:
+        folder, old = self._folder, Files.read(self._folder)
+        with old.connected() as client:
+            try:
+                document = ClientMailbox(client).get(renewals.NOTICE_KEY)
+            except Unreachable as error:
+                raise _Rejected(str(error)) from None
+            notice = Notice.verified(document, certificates.public_keys(old.ca))
+            if notice is None:
+                raise Blocked(SILENT)
+            ca, new = "".join(notice.trusted_after(old.ca)), old
+            if set(certificates.public_keys(ca)) != set(certificates.public_keys(old.ca)):
+                new = replace(new, ca=ca)
+            life_s = _ledger(client, old)[0].life_s
+            if self._is_due(old, notice, life_s):
+                new = replace(new, key=keys.new_key())
+                public = keys.public_of(new.key)
+                new.chain = _ask(client, old, Request(old.chain, time.time(), public))
+                _require_fit(new, old.user, notice)
+        if new != old:
+            new.try_out()
+        if new.ca != old.ca:
+            folder.write(CA, new.ca)
+            self._report(f"Wrote {folder.path / CA}.")
+        if new.chain != old.chain:
+            folder.replace_pair(new.chain, new.key)
+            self._state.key, self._state.place, self._state.life_s = new.key_id, self._place, life_s
+            self._save()
+            self._report(f"Wrote {folder.path / CERTIFICATE}, with a new key.")
+        return notice
+
+    def _is_due(self, files: Files, notice: Notice, life_s: int) -> bool:
+        state, end_s = self._state, certificates.expiry_s(files.chain)
+        can_last_longer = end_s < certificates.expiry_s(notice.newest)
+        return (
+            (state.key, state.place, state.life_s) != (files.key_id, self._place, life_s)
+            or not certificates.is_issued_by(files.chain, notice.newest)
+            or (can_last_longer and end_s - time.time() < renewals.DUE * life_s)
+        )
+
+    def _follow_endpoints(self, notice: Notice) -> str:
+        """Return why the cluster's endpoints were not taken, or ""."""
+        folder, old = self._folder, Files.read(self._folder)
+        if set(old.endpoints) == set(notice.endpoints) or notice.is_balanced(old.endpoints):
+            return ""
+        listed = ",".join(notice.endpoints)
+        try:
+            replace(old, endpoints=notice.endpoints).try_out()
+        except ClientError as error:
+            return f"{ENDPOINTS} stays, because the cluster's endpoints do not answer: {error}"
+        others = env_files.without(folder.text(SETTINGS), [ENDPOINTS])
+        folder.write(SETTINGS, os.fsdecode(lines_of({ENDPOINTS: listed})) + others)
+        self._report(f"Wrote {folder.path / SETTINGS}, with the endpoints {listed}.")
+        return ""
+
+    # ---- step 2
+
+    def _digests(self) -> dict[str, str]:
+        texts = {name: self._folder.text(name) for name in (CA, CERTIFICATE, SETTINGS)}
+        return {name: hashlib.sha256(os.fsencode(text)).hexdigest() for name, text in texts.items()}
+
+    def _load(self) -> None:
+        state, digests = self._state, self._digests()
+        changed = [name for name, digest in digests.items() if state.loaded.get(name) != digest]
+        if not changed:
+            return
+        if self._reload is None and state.has_reload:
+            raise Refused(
+                "the program has not loaded its new files, and earlier runs had a command for "
+                "that: give --reload, or if the program needs none, --reload true"
+            )
+        if self._reload:
+            _run(self._reload, changed)
+            self._report("Reloaded the program.")
+        state.loaded = digests
+        self._save()
+
+    def _save(self) -> None:
+        text = msgspec.json.encode(self._state).decode() + "\n"
+        if self._folder.text(STATE) != text:
+            self._folder.write_beside_key(STATE, text)
+
+    # ---- step 3
+
+    def _confirm(self, notice: Notice) -> None:
+        state, files = self._state, Files.read(self._folder)
+        endpoints = [] if notice.is_balanced(files.endpoints) else files.endpoints
+        usage = Usage(self._place, state.life_s, endpoints[: renewals.ENDPOINTS_MAX])
+        with files.connected() as client:
+            known = _ledger(client, files)[0].folders.get(files.key_id)
+            if known is None or known.usage != usage:
+                _ask(client, files, Request(files.chain, time.time(), "", usage, state.reported))
+        state.reported = files.key_id
+        self._save()
+
+
+class _Rejected(Exception):
+    """The members and the folder do not accept each other's certificates."""
+
+
+def _ledger(client: Client, files: Files) -> tuple[Ledger, int]:
+    """Return the program's ledger and its revision. Raises Blocked, ClientError."""
+    row = client.get(renewals.ledger_key(files.user))
+    if row is None or (ledger := renewals.decoded(row.value, Ledger)) is None:
+        raise Blocked(SILENT)
+    return ledger, row.mod_revision
+
+
+def _ask(client: Client, files: Files, request: Request) -> str:
+    """Return the answer's certificate. Raises Blocked, Refused, ClientError."""
+    key, (ledger, revision) = renewals.request_key(files.user), _ledger(client, files)
+    is_free = [
+        mod_revision(renewals.ledger_key(files.user)) == revision,
+        version(key) == ledger.version,
+    ]
+    if not (sent := client.txn(is_free, [put(key, request.sign(files.key))])):
+        raise Blocked(f"an earlier request waits, and {SILENT}", pause_s=TURN_S)
+    # Another folder's request may replace the answer at once.
+    with client.watch(key, revision=sent.header.revision + 1) as watch:
+        try:
+            events = watch.receive(ANSWER_S)
+        except TimeoutError:
+            events = ()
+    answer = renewals.decoded(events[0].value, Answer) if events else None
+    if answer is None:
+        raise Blocked(SILENT)
+    if answer.refusal:
+        raise Refused(f"the cluster refuses: {printable(answer.refusal)}")
+    return answer.certificate
+
+
+def _require_fit(files: Files, user: str, notice: Notice) -> None:
+    is_issued = certificates.is_issued_by(files.chain, notice.newest)
+    if not (is_issued and certificates.is_for(files.chain, user, keys.public_of(files.key))):
+        raise Blocked("the answer is not the certificate that was asked for", pause_s=ANSWER_S)
+
+
+def _run(command: str, changed: list[str]) -> None:
+    """Raises Refused."""
+    variables = os.environ | {"CORUM_CHANGED": " ".join(changed)}
+    try:
+        status = subprocess.call(
+            command, shell=True, env=variables, stdin=subprocess.DEVNULL, timeout=RELOAD_S
+        )
+        failure = status and f"has failed with status {status}"
+    except subprocess.TimeoutExpired:
+        failure = f"has not ended within {RELOAD_S:.0f} s"
+    if failure:
+        raise Refused(f"the files are new, but `{command}` {failure}. The next run repeats it")

@@ -1,0 +1,242 @@
+"""The keys and documents through which a program's folder renews itself. No I/O, no clock.
+
+Below `PREFIX`, the stewards keep:
+
+| key | the program may | holds |
+|---|---|---|
+| `notice` | read | the clients' authorities and the endpoints, signed by the current authority |
+| `requests/USER` | read and write | one signed `Request`, until its `Answer` replaces it |
+| `ledgers/USER` | read | what each of the program's folders uses, and a count of the requests |
+| `issued/USER` | | the last new certificate, so that the audit log has a line for each |
+
+A renewal does not change the roster. All certificates that one authority makes for a renewing
+program have the same serial number, which the roster lists beforehand. A removal therefore revokes
+them all, including those of a history that a recovery has lost.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Container
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Annotated, Final, Literal, TypeVar
+
+import msgspec
+
+from corum.common.addresses import parse
+from corum.common.values import KIB
+from corum.home.trust import certificates, keys
+from corum.home.trust import roster as rosters
+from corum.home.trust.certificates import DAY_S
+from corum.home.trust.refusal import Refused
+from corum.home.trust.roster import Program, Roster, Secrets, opened, signed
+
+T = TypeVar("T")
+
+PREFIX: Final = f"{rosters.PREFIX}renewals/"
+NOTICE_KEY: Final = f"{PREFIX}notice"
+ROSTER_FORMAT: Final = 4
+FOLDERS_MAX: Final = 50
+ENDPOINTS_MAX: Final = 16
+REQUEST_BYTES_MAX: Final = 16 * KIB
+REQUESTS_MAX: Final = 500
+"""For each program and `PERIOD_S`. A folder needs two for a renewal, and one for new endpoints."""
+PERIOD_S: Final = 3_600
+DUE: Final = 2 / 3
+OVERDUE: Final = 1 / 2
+CLOCKS_DIFFER_MAX: Final = 1 / 6
+"""These three are parts of a certificate's life. The first two count the part that is left."""
+
+_Short = Annotated[str, msgspec.Meta(max_length=300)]
+
+
+def request_key(user: str) -> str:
+    return f"{PREFIX}requests/{user}"
+
+
+def ledger_key(user: str) -> str:
+    return f"{PREFIX}ledgers/{user}"
+
+
+def issued_key(user: str) -> str:
+    return f"{PREFIX}issued/{user}"
+
+
+def is_own_key(key: bytes, end: bytes) -> bool:
+    """Whether a permission's range is a single key below `PREFIX`."""
+    return key.startswith(PREFIX.encode()) and not end
+
+
+def key_id(public: str) -> str:
+    """Return the name under which the ledger lists the folder that has this key."""
+    return hashlib.sha256(public.encode()).hexdigest()[:16]
+
+
+def decoded(document: bytes | None, kind: type[T]) -> T | None:
+    """Return None for a document that is missing, damaged or of another format."""
+    with suppress(msgspec.DecodeError, ValueError, RecursionError):
+        return msgspec.json.decode(document or b"", type=kind)
+    return None
+
+
+@dataclass
+class Notice:
+    """The part of the roster that programs need."""
+
+    authorities: list[str]
+    """The trusted chains. The first one signs the members' certificates, and this notice."""
+    newest: str
+    """The chain that signs renewals."""
+    endpoints: list[str]
+    names: list[str]
+    format: Literal[1] = 1
+
+    @staticmethod
+    def of(roster: Roster) -> Notice:
+        trust = roster.trust["clients"]
+        return Notice(trust.trusted, trust.newest, roster.program_endpoints(), roster.names)
+
+    def sign(self, secrets: Secrets) -> bytes:
+        return signed("notice", asdict(self), secrets.authority(self.authorities[0]).key)
+
+    @staticmethod
+    def verified(document: bytes | None, signers: list[str]) -> Notice | None:
+        with suppress(ValueError, msgspec.DecodeError):
+            return msgspec.convert(opened("notice", document or b"", signers), Notice)
+        return None
+
+    def is_balanced(self, endpoints: list[str]) -> bool:
+        """Whether an operator has chosen these, because one has a further name."""
+        return any(url not in self.endpoints and parse(url).host in self.names for url in endpoints)
+
+    def trusted_after(self, ca: str) -> list[str]:
+        """Return the chains for a folder that trusts `ca`.
+
+        Only the next authority is ever added, so a replayed notice brings back no retired one.
+        """
+        return [chain for chain in self.authorities if chain == self.newest or chain in ca]
+
+
+@dataclass
+class Usage:
+    """What a folder says about itself, once its program has loaded the files."""
+
+    place: _Short
+    """Its host name and path."""
+    life_s: Annotated[int, msgspec.Meta(gt=0, lt=2**40)]
+    endpoints: Annotated[list[_Short], msgspec.Meta(max_length=ENDPOINTS_MAX)]
+    """Empty if it uses one of the further names."""
+
+
+@dataclass
+class Request:
+    """Asks for a certificate for `key`, or reports a `usage`. The key of `certificate` signs it."""
+
+    certificate: str
+    now_s: float
+    key: str = ""
+    usage: Usage | None = None
+    replaces: _Short = ""
+    """The key under which this folder has last reported."""
+    format: Literal[1] = 1
+
+    def sign(self, key: str) -> bytes:
+        return signed("renewal", asdict(self), key)
+
+
+@dataclass
+class Answer:
+    certificate: str
+    refusal: str
+
+
+@dataclass
+class Folder:
+    usage: Usage
+    expires_s: float
+    authority: str
+
+
+@dataclass
+class Ledger:
+    enrolment: str
+    life_s: int
+    since_s: float
+    """When a steward has begun this ledger."""
+    period_s: float
+    """The start of the period in which `requests` are counted."""
+    requests: int = 0
+    is_closed: bool = False
+    version: int = 0
+    """That of the request's key after the stewards' last write."""
+    folders: dict[str, Folder] = field(default_factory=dict[str, Folder])
+    format: Literal[1] = 1
+
+    def is_overdue(self, folder: Folder, roster: Roster, now_s: float) -> bool:
+        """Whether the folder should have a newer certificate by now."""
+        trust = roster.trust["clients"]
+        if folder.authority not in map(certificates.fingerprint, trust.trusted):
+            return True
+        left_s = folder.expires_s - now_s
+        can_last_longer = folder.expires_s < certificates.expiry_s(trust.newest)
+        return can_last_longer and left_s < OVERDUE * min(self.life_s, folder.usage.life_s)
+
+
+class ClocksDiffer(Refused):
+    """Another steward may have the right time."""
+
+
+def issue(program: Program, roster: Roster, secrets: Secrets, public: str, now_s: float) -> str:
+    """Return a certificate for a renewing program. Its start shows that its life is short."""
+    chain = roster.trust["clients"].newest
+    serial = program.serial_under(certificates.fingerprint(chain))
+    until_s = now_s + program.renewal_life_s
+    authority = secrets.authority(chain)
+    return authority.issue(program.user, public, until_s, serial=serial, from_s=now_s - DAY_S)
+
+
+def authenticated(
+    document: bytes, program: Program, roster: Roster, revoked: Container[int], now_s: float
+) -> Request:
+    """Return a request that a valid certificate of this program has signed. Raises Refused.
+
+    The permission to write it proves too little: a connection outlasts its certificate, and other
+    users may write all keys.
+    """
+    try:
+        request = msgspec.convert(opened("renewal", document, None), Request)
+        chain, public = request.certificate, certificates.public_key(request.certificate)
+        if not any(certificates.is_issued_by(chain, ca) for ca in roster.trust["clients"].trusted):
+            raise Refused("the certificate is not from a CA that the cluster trusts")
+        opened("renewal", document, [public])
+        if bool(request.key) == bool(request.usage):
+            raise ValueError("expected either a key or a report")
+        if request.key:
+            keys.require_plain(request.key)
+    except (ValueError, msgspec.DecodeError) as error:
+        raise Refused(f"invalid request: {str(error)[:200]}") from None
+    serial = certificates.serial_number(chain)
+    is_listed = any(issued.serial == serial for issued in program.issued)
+    if serial in revoked or not (is_listed and certificates.is_for(chain, program.user, public)):
+        raise Refused("the certificate is revoked, or `corum access add` has not made it")
+    if not abs(request.now_s - now_s) < CLOCKS_DIFFER_MAX * program.renewal_life_s:
+        raise ClocksDiffer("the clocks of this machine and of the voters differ: correct them")
+    if certificates.expiry_s(chain) <= now_s:
+        raise ClocksDiffer("the certificate has expired")
+    return request
+
+
+def record(ledger: Ledger, request: Request, usage: Usage, roster: Roster, now_s: float) -> None:
+    """Note what a folder uses. In a full ledger it replaces an overdue one. Raises Refused."""
+    chain, folders = request.certificate, ledger.folders
+    own = key_id(certificates.public_key(chain))
+    if len(folders.keys() - {own, request.replaces}) >= FOLDERS_MAX:
+        overdue = [name for name, one in folders.items() if ledger.is_overdue(one, roster, now_s)]
+        if not overdue:
+            raise Refused(f"the program has {FOLDERS_MAX} other folders: give this one a new name")
+        del folders[min(overdue, key=lambda name: folders[name].expires_s)]
+    folders.pop(request.replaces, None)
+    trusted = roster.trust["clients"].trusted
+    authority = next(one for one in trusted if certificates.is_issued_by(chain, one))
+    folders[own] = Folder(usage, certificates.expiry_s(chain), certificates.fingerprint(authority))

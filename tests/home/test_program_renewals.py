@@ -1,0 +1,246 @@
+"""Programs renew their folders at a real member with its steward."""
+
+import json
+import shutil
+import time
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum import errors
+from corum.home.files import derived
+from corum.home.files.program_folder import ProgramFolder
+from corum.home.health import promises
+from corum.home.runtime import renewer
+from corum.home.trust import certificates, keys, renewals
+from corum.home.trust.certificates import DAY_S
+from corum.home.trust.refusal import Refused
+from support.homes import Machines, ok, refused, run
+from support.waiting import beside, until
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
+
+LOGIN = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
+_numbers = count()
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
+    with Machines(tmp_path_factory.mktemp("renewals")) as made:
+        made.found("m1")
+        made.settle("m1")
+        yield made
+
+
+class Program:
+    def __init__(self, machines: Machines, *flags: object) -> None:
+        self.name, self._machines = f"app{next(_numbers)}", machines
+        self.folder = machines.folder / self.name
+        self.add("--read-prefix", "/app/", *flags)
+
+    def add(self, *flags: object) -> str:
+        words = self.name, "--output", self.folder, *flags
+        return ok("access", "add", *words, *self._machines.at("m1"))
+
+    def remove(self, *flags: str) -> str:
+        return ok("access", "remove", self.name, *flags, *self._machines.at("m1"))
+
+    def renew(self, *flags: object) -> str:
+        return ok("access", "renew", self.folder, *flags)
+
+    def files(self) -> renewer.Files:
+        return renewer.Files.read(ProgramFolder(self.folder))
+
+    def listed(self) -> dict:
+        found = json.loads(ok("access", "list", "--json", *self._machines.at("m1")))
+        return next(entry for entry in found if entry["name"] == self.name)
+
+    def findings(self, days: float = 0) -> list[tuple[str, str]]:
+        """Return what the promises say about it, so many days from now."""
+        home = self._machines.home("m1")
+        with self._machines.client("m1") as client:
+            site = promises.Site(home, derived.own_roster(home), client, time.time() + days * DAY_S)
+            found = [one for outcome in promises.evaluate(site) for one in outcome.findings]
+        return [(one.severity, one.fact) for one in found if f" {self.name} " in one.fact]
+
+
+@pytest.fixture
+def program(machines: Machines) -> Iterator[Program]:
+    yield (made := Program(machines, "--renewing", "--days", 7))
+    made.remove("--if-needed")
+
+
+def test_a_folder_gets_a_key_of_its_own_and_keeps_its_rights_and_life(
+    machines: Machines, program: Program
+) -> None:
+    first, generation = program.files(), derived.own_roster(machines.home("m1")).generation
+    assert [severity for severity, _ in program.findings()] == ["note"]
+    assert [severity for severity, _ in program.findings(days=2)] == ["warning"]
+    assert "with a new key" in program.renew()
+    second = program.files()
+    assert second.key != first.key
+    assert 6.9 < (certificates.expiry_s(second.chain) - time.time()) / DAY_S <= 7
+    assert "Wrote" not in program.renew()
+    assert derived.own_roster(machines.home("m1")).generation == generation
+
+    with machines.program(program.folder) as client:
+        assert client.get("/app/a") is None
+        others = renewals.request_key("other"), renewals.ledger_key(program.name)
+        for key in ("/app/a", renewals.NOTICE_KEY, *others):
+            with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+                client.put(key, "")
+        with pytest.raises(errors.AUTH_PERMISSION_DENIED):
+            client.get("_corum/roster")
+    listed = program.listed()
+    assert (len(listed["permissions"]), listed["renewal_days"], len(listed["folders"])) == (1, 7, 1)
+    audit = machines.home("m1").path / "audit.log"
+    until(lambda: audit.read_text().count(f'"{renewals.issued_key(program.name)}"') == 1)
+
+    assert program.findings() == program.findings(days=3) == []
+    login = [f"--{flag}={program.folder / name}" for flag, name in LOGIN.items()]
+    assert "expires" not in run("doctor", "--endpoints", machines.url("m1"), *login).output
+    for days, severity in ((4, "warning"), (6, "critical"), (400, "critical")):
+        [(found, fact)] = program.findings(days)
+        assert (found, "is overdue" in fact) == (severity, True)
+
+    assert not json.loads(program.add("--if-needed", "--json"))["changed"]
+    program.add("--days", 30, "--if-needed")
+    program.renew()
+    assert certificates.expiry_s(program.files().chain) > time.time() + 29 * DAY_S
+
+
+def test_only_a_program_that_is_allowed_to_renews_and_it_needs_no_new_files(
+    machines: Machines,
+) -> None:
+    program = Program(machines)
+    assert "without --renewing" in refused("access", "renew", program.folder)
+    first = program.files()
+    assert "renew itself" in program.add("--renewing", "--check")
+    program.add("--renewing", "--if-needed")
+    assert program.files() == first
+    assert "with a new key" in program.renew()
+    with first.connected() as client:  # a connection outlasts its certificate
+        client.get("/app/a")
+        assert "Revoked 1" in program.remove("--expiring", "--within", 400)
+        assert "revoked" in refusal_of(client, first, request_of(first))
+    assert "with a new key" in program.renew("--force")
+    program.remove()
+
+
+def request_of(files: renewer.Files, **changes: object) -> renewals.Request:
+    fields = {
+        "certificate": files.chain,
+        "now_s": time.time(),
+        "key": keys.public_of(keys.new_key()),
+    }
+    return renewals.Request(**fields | changes)
+
+
+def refusal_of(client: corum.Client, files: renewer.Files, request: renewals.Request) -> str:
+    with pytest.raises(Refused) as caught:
+        renewer._ask(client, files, request)
+    return str(caught.value)
+
+
+def test_a_request_must_come_from_the_programs_own_certificate(
+    machines: Machines, program: Program
+) -> None:
+    admin = Program(machines, "--admin", "--renewing")
+    own, theirs = program.files(), admin.files()
+    with theirs.connected() as client:
+        as_admin = renewer.Files(own.ca, own.chain, theirs.key, own.endpoints)
+        assert "no valid signature" in refusal_of(client, as_admin, request_of(own))
+        assert "has not made it" in refusal_of(client, as_admin, request_of(theirs))
+        assert "P-256" in refusal_of(
+            client, own, request_of(own, key=keys.public_of(keys.sealing_key()))
+        )
+    admin.remove()
+
+
+def test_a_removal_revokes_every_renewed_certificate(machines: Machines, program: Program) -> None:
+    program.renew()
+    old = shutil.copytree(program.folder, machines.folder / "stolen")
+    ok("access", "renew", old)
+    program.remove()
+    with machines.client("m1") as client:
+        until(lambda: not list(client.range(renewals.PREFIX, prefix=True)))
+        assert not [role for role in client.auth.roles() if program.name in role]
+    program.add("--admin", "--renewing")
+    assert "with a new key" in program.renew()
+    assert "may be revoked" in refused("access", "renew", old, "--timeout", 0)
+
+
+@pytest.mark.parametrize("misuse", ["large", "flood", "hidden"])
+def test_a_program_that_misuses_its_key_loses_it_and_keeps_its_other_rights(
+    machines: Machines, program: Program, misuse: str
+) -> None:
+    key = renewals.request_key(program.name)
+    with machines.program(program.folder) as client:
+
+        def is_refused() -> bool:
+            try:
+                for _ in range(1 if misuse == "large" else 20):
+                    client.put(key, bytes(100_000 if misuse == "large" else 10))
+                    if misuse == "hidden":
+                        client.delete(key)
+            except errors.AUTH_PERMISSION_DENIED:
+                return True
+            return False
+
+        until(is_refused, every_s=0.6 if misuse == "large" else 0.01)
+        assert client.get("/app/a") is None
+    until(lambda: any("may not renew" in fact for _, fact in program.findings()))
+    assert "misused" in refused("access", "renew", program.folder)
+
+
+def test_deleted_keys_return_and_the_folder_reports_again(
+    machines: Machines, program: Program
+) -> None:
+    program.renew()
+    with machines.client("m1") as client:
+        client.delete("_corum/", prefix=True)
+    until(lambda: run("access", "renew", program.folder).exit_code == 0, every_s=0.5)
+    assert len(program.listed()["folders"]) == 1
+
+
+def test_endpoints_are_corrected_and_other_lines_stay(machines: Machines, program: Program) -> None:
+    env, url = program.folder / "env", machines.url("m1")
+    text = env.read_text() + "OWN=1\n"
+    env.write_text(text.replace(url, f"{url},https://127.0.0.1:1"))
+    program.renew()
+    assert env.read_text() == text
+
+
+def test_a_rotation_waits_until_each_folder_has_reloaded_and_is_one_command(
+    machines: Machines, program: Program, tmp_path: Path
+) -> None:
+    second = shutil.copytree(program.folder, tmp_path / "second")
+    log, rotate = tmp_path / "log", ("authority", "rotate", "clients", *machines.at("m1"))
+    reload = f"echo $CORUM_CHANGED >> {log}"
+    program.renew()
+    ok("access", "renew", second, "--reload", reload)
+    assert len(program.listed()["folders"]) == 2
+    old = program.files()
+
+    assert run(*rotate, "--wait", 0).exit_code == 3
+    until(lambda: "ca.crt" in program.renew(), every_s=0.5)
+    assert "status 1" in refused("access", "renew", second, "--reload", "false")
+    assert "give --reload" in refused("access", "renew", second)
+    paused = run(*rotate, "--wait", 0)
+    assert (paused.exit_code, "access renew" in paused.output) == (3, True)
+
+    late = renewer.Renewer(ProgramFolder(second), reload, lambda _: None)
+    running = beside(lambda: late.run(60))
+    assert "is replaced" in ok(*rotate)
+    running.result()
+    program.renew()
+    ok("access", "renew", second, "--reload", reload)
+    assert log.read_text().splitlines() == ["client.crt", "ca.crt client.crt", "ca.crt"]
+    assert set(certificates.public_keys(program.files().ca)).isdisjoint(
+        certificates.public_keys(old.ca)
+    )
+    program.files().try_out()
+    assert program.findings() == []
