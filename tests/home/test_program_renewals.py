@@ -4,6 +4,7 @@ import json
 import shutil
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
 
@@ -244,3 +245,27 @@ def test_a_rotation_waits_until_each_folder_has_reloaded_and_is_one_command(
     )
     program.files().try_out()
     assert program.findings() == []
+
+
+@pytest.mark.long
+def test_a_recovery_keeps_renewals_going_and_a_removed_program_out(tmp_path: Path) -> None:
+    with Machines(tmp_path) as machines:
+        machines.found("m1", "--backup", tmp_path / "store")
+        machines.settle("m1")
+        kept, removed = (Program(machines, "--renewing") for _ in range(2))
+        kept.renew()
+        ok("backup", "snapshot", *machines.at("m1"))
+        earlier = f"{datetime.now(UTC) + timedelta(seconds=1):%FT%TZ}"
+        time.sleep(2)  # the following changes must be saved with a later time
+        for program in (kept, removed):
+            program.renew("--force")
+        removed.remove()
+        ok("backup", "snapshot", *machines.at("m1"))
+        machines.kill("m1")
+        ok("recover", "--time", earlier, "--yes", *machines.at("m1"))
+        machines.start("m1")
+        machines.settle("m1")
+        until(lambda: run("access", "renew", kept.folder, "--force").exit_code == 0, every_s=1)
+        assert "may be revoked" in refused("access", "renew", removed.folder, "--timeout", 0)
+        with machines.client("m1") as client:
+            assert removed.name not in client.auth.users()

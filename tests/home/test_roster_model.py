@@ -24,7 +24,7 @@ EVENTS = {"add-machine", "remove-machine", "remove-program", "use-store", "retir
 @pytest.mark.parametrize("count", [100, pytest.param(5_000, marks=pytest.mark.long)])
 def test_what_has_ended_stays_ended_and_homes_converge(count: int) -> None:
     events = sum(map(history.run, range(count)), Counter())
-    assert events.keys() >= EVENTS | {"interrupted", "refused"}
+    assert events.keys() >= EVENTS | {"interrupted", "refused", "renewed", "not-renewed"}
     assert events["recovered"] > count
 
 

@@ -95,3 +95,37 @@ def test_a_running_steward_outlasts_the_upgrade_of_its_package(
         ok("backup", "use", tmp_path / "other", *m1)
         ok("backup", "verify", *m1)
         assert "No module named" not in machines.log("m1")
+
+
+@pytest.mark.process
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_renewing_programs_wait_for_the_last_upgrade_and_their_removal_opens_the_way_back(
+    tmp_path: Path,
+) -> None:
+    earlier = str(Path(released("339446c").argv[0]).with_name("corum"))
+    with Machines(tmp_path) as machines:
+        m1, folder = machines.at("m1"), tmp_path / "app"
+        add = "access", "add", "app", "--prefix=/a/", "--output", folder
+
+        def restart(*command: str) -> None:
+            machines.kill("m2")
+            machines.start("m2", *command)
+            machines.settle("m2")
+
+        def run_earlier(*words: object) -> None:
+            subprocess.run([earlier, *map(str, (*words, *machines.at("m2")))], check=True)
+
+        machines.found("m1")
+        ok("join", "-", *machines.at("m2"), text=machines.invite("m2"))
+        machines.start("m2", earlier)
+        machines.settle("m2")
+        run_earlier(*add)
+        assert "m2 runs an older release" in refused(*add, "--renewing", *m1)
+        restart()
+        until(lambda: run(*add, "--renewing", "--if-needed", *m1).exit_code == 0)
+        assert "with a new key" in ok("access", "renew", folder)
+        ok("access", "remove", "app", *m1)
+        until(lambda: derived.own_roster(machines.home("m2")).format < 4)
+        restart(earlier)
+        run_earlier("authority", "rotate", "clients")

@@ -330,3 +330,31 @@ def test_it_grows_and_upgrades_a_cluster_from_the_archive_and_keeps_the_backups_
     playbook.define(corum_backup="/srv/third", corum_new_backup_key=True)
     playbook.run(archive, "--limit=m1")
     assert machines.run(1, show_key) != key
+
+
+def test_a_renewing_program_gets_files_once_and_its_timers_follow_a_rotation(
+    machines: Machines, playbook: Playbook, package: Path
+) -> None:
+    def keys() -> list[str]:
+        return [machines.run(n, "sha256sum < /etc/corum/app/client.key") for n in (1, 3)]
+
+    app = {"corum_logins": {"app": "www-data"}}
+    app["corum_reload"] = {"app": "echo 'new:' \"$CORUM_CHANGED\" >> /reloads"}
+    playbook.list_hosts(host(1), host(1, **app) | host(3, **app))
+    playbook.define(corum_programs={"app": {"prefix": "/app/", "days": 7, "renewing": True}})
+    playbook.run(package)
+    first = keys()
+    assert len({*first, machines.run(1, "sha256sum < /etc/corum/.first/app/client.key")}) == 3
+    machines.run(3, "test ! -e /reloads; ! pgrep -u etcd")
+    assert playbook.changes(package) == playbook.changes(package, "--check") == [0, 0]
+    assert "certificate" not in machines.run(1, "corum doctor || true")
+
+    assert "is replaced" in machines.run(1, "corum authority rotate clients")
+    assert set(keys()).isdisjoint(first)
+    for machine in (1, 3):
+        assert machines.run(machine, "head -1 /reloads") == "new: ca.crt client.crt"
+        machines.run(machine, f"{AS_APP} put /app/a b")
+
+    machines.run(1, "corum access remove app")
+    playbook.run(package)
+    machines.run(3, f"{AS_APP} put /app/a b")

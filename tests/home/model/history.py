@@ -8,6 +8,9 @@
 4. A recovered machine can log in, and its settings have the name that its data was built with.
 5. The stewards come to rest. All machines that can log in then have the cluster's roster, and a
    voter's backup key opens that roster.
+6. A folder gets a certificate for its own user and life, and only while the cluster's roster has
+   that very enrolment. It does get one then, if a voter's clock is right. A removal revokes all
+   that the program's folders have got in any history.
 
 Clocks are wrong by up to twenty years, in both directions.
 """
@@ -27,6 +30,7 @@ from corum.apps.backup.points import unused_revision
 from corum.client.errors import ClientError
 from corum.common.retry import Blocked
 from corum.home.admin import access
+from corum.home.admin.renewals import DOUBTS_MAX
 from corum.home.admin.roster_client import Manager
 from corum.home.admin.rotation import Rotation
 from corum.home.files import derived, layout
@@ -38,6 +42,7 @@ from corum.home.trust.backup import Backup
 from corum.home.trust.invitation import new_machine
 from corum.home.trust.refusal import Refused
 from corum.home.trust.roster import KEY, SIDES, Issued, Place, Program, Roster, Secrets, Trust
+from home.model.folders import LIFE_S, Folder
 from home.model.world import Client, Data, Host, World, decoded, installed
 
 YEAR_S = 365 * certificates.DAY_S
@@ -83,6 +88,8 @@ class History:
         self.expected: dict[str, Callable[[Roster], bool]] = {}
         self.stores: dict[str, tuple[Data, bytes]] = {}
         self.copies: list[Data] = []
+        self.folders: list[Folder] = []
+        """They go on asking for renewals, whatever has happened to their programs."""
 
     def run(self) -> None:
         self.found()
@@ -95,6 +102,8 @@ class History:
             self.start(host)
         self.settle()
         self.check_agreement()
+        for folder in self.folders:
+            self.renew(folder)
 
     def note(self, *words: object) -> None:
         self.events.append(" ".join(map(str, words)))
@@ -232,6 +241,8 @@ class History:
             for host in self.running():
                 if rng.random() < 0.7:
                     self.round(host)
+            if self.folders and rng.random() < 0.5:
+                self.renew(rng.choice(self.folders))
             self.check_changes()
             if self.store_of(voter) and rng.random() < 0.6:
                 saved = world.cluster.copy(), voter.read(layout.BACKUP_KEY)
@@ -261,12 +272,36 @@ class History:
                 Issued(serial, self.world.time_s + YEAR_S, authority)
             )
 
-        if name != "own":
+        if name == "job" or (name == "app" and self.rng.random() < 0.3):
+            self.folders.append(manager.change(partial(Folder.issued, name, self.world.time_s)))
+        elif name != "own":
             manager.change(issue)
         if user not in before:
             users = self.world.cluster.auth.granted
             self.expected[user] = lambda roster: user in users_of(roster) and user in users
         self.done(f"add-program {user}")
+
+    def renew(self, folder: Folder) -> None:
+        """The request gets there even without a login, as through a connection that is open."""
+        self.settle()
+        cluster, voters = self.world.cluster, [host for host in self.voters() if host.steward]
+        if cluster.is_full or not voters:
+            return
+        roster = decoded(cluster.values[KEY])
+        may_renew = folder.belongs_to(roster)
+        if folder.ask(cluster, self.world.time_s):
+            for _ in range(DOUBTS_MAX + 1):
+                for host in self.running() if folder.waits_in(cluster) else ():
+                    self.round(host)
+            assert not folder.waits_in(cluster), "rule 6: no answer"
+        is_renewed = folder.take_answer(cluster)
+        self.note("renewed" if is_renewed else "not-renewed", folder.user)
+        assert may_renew or not is_renewed, f"rule 6: {folder.user} outlives its removal"
+        has_clock = any(abs(host.clock_error_s) < certificates.DAY_S for host in voters)
+        has_user = folder.user in cluster.auth.granted
+        assert is_renewed or not (may_renew and has_clock and has_user), "rule 6: not renewed"
+        left_s = certificates.expiry_s(folder.chains[-1]) - self.world.time_s
+        assert left_s < LIFE_S + certificates.DAY_S, "rule 6: a longer life"
 
     def allow(self, user: str) -> None:
         """A user that is added twice may exist after a removal. Its old certificates stay out."""
@@ -280,6 +315,9 @@ class History:
             self.expected.pop(program.user, None)
             manager.dismiss([program.user])
             facts = [Fact("certificate", one.serial, one.authority) for one in program.issued]
+            for folder in self.folders if program.renewal_life_s else ():
+                if folder.enrolment == program.enrolment:
+                    facts += [Fact("certificate", *one) for one in folder.certificates()]
             facts.append(Fact("login", program.user))
             if not self.world.cluster.is_full:
                 self.done(f"remove-program {program.user}", *facts)

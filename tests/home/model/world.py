@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import time
+import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from copy import copy
@@ -20,6 +21,8 @@ import pytest
 
 from corum import errors
 from corum.client.errors import Unavailable, from_status
+from corum.client.requests import Condition, Operation
+from corum.client.results import KeyValue
 from corum.home.admin import roster_client
 from corum.home.files import derived, layout, revocations, stand_in
 from corum.home.files.layout import Home
@@ -56,13 +59,19 @@ class Users:
         self.granted.pop(user, None)
 
     def grant_role(self, user: str, role: str) -> None:
+        if user not in self.granted:
+            raise refusal(errors.USER_NOT_FOUND)
         self.granted[user] |= {role}
+
+    def revoke_role(self, user: str, role: str) -> None:
+        self.granted[user] -= {role}
 
     def add_role(self, role: str) -> None:
         self.known_roles |= {role}
 
     def delete_role(self, role: str) -> None:
         self.known_roles -= {role}
+        self.granted |= {user: roles - {role} for user, roles in self.granted.items()}
 
     def permit(self, *_: object) -> None: ...
 
@@ -76,6 +85,8 @@ class Data:
     def __init__(self, cluster_id: int, document: bytes) -> None:
         self.cluster_id, self.revision = cluster_id, 1
         self.values = {KEY: document}
+        self.counts: dict[str, tuple[int, int, int]] = {}
+        """The first and last revision, and the version, of each key that `write` has written."""
         self.auth = Users()
         self.is_full = False
         self.last_change: object = None
@@ -83,8 +94,19 @@ class Data:
     def copy(self) -> Data:
         other = copy(self)
         other.values, other.auth = dict(self.values), copy(self.auth)
-        other.auth.granted = dict(self.auth.granted)
+        other.auth.granted, other.counts = dict(self.auth.granted), dict(self.counts)
         return other
+
+    def row(self, key: str) -> KeyValue:
+        """Tests replace the roster directly, so its content stands for its revision."""
+        value = self.values[key]
+        return KeyValue(key.encode(), value, *self.counts.get(key, (1, zlib.crc32(value), 1)), 0)
+
+    def write(self, values: dict[str, bytes]) -> None:
+        self.revision += 1
+        for key, value in values.items():
+            created, _, version = self.counts.get(key, (self.revision, 0, 0))
+            self.values[key], self.counts[key] = value, (created, self.revision, version + 1)
 
 
 class Login(SimpleNamespace):
@@ -214,15 +236,11 @@ class Client(nullcontext):
 
     def range(self, key: str, *, prefix: bool = False, keys_only: bool = False) -> Rows:
         data = self._data(key)
-        rows = Rows(
-            SimpleNamespace(key=name.encode(), value=value, mod_revision=value)
-            for name, value in data.values.items()
-            if prefix or name == key
-        )
+        rows = Rows(data.row(name) for name in data.values if prefix or name == key)
         rows.header = data
         return rows
 
-    def get(self, key: str) -> SimpleNamespace | None:
+    def get(self, key: str, revision: int = 0) -> KeyValue | None:
         return next(iter(self.range(key)), None)
 
     def put(self, key: str, value: bytes) -> None:
@@ -244,6 +262,22 @@ class Client(nullcontext):
 
     def delete(self, key: str) -> None:
         self._data().values.pop(key, None)
+        self._data().counts.pop(key, None)
+
+    def txn(self, compare: list[Condition], success: list[Operation]) -> bool:
+        """It compares only the last revisions of keys."""
+        data, changes = self._data(), [operation.message for operation in success]
+        puts = [change.request_put for change in changes if change.HasField("request_put")]
+        if puts and data.is_full:
+            raise refusal(errors.NO_SPACE)
+        for condition in compare:
+            row = self.get(condition.message.key.decode())
+            if (row.mod_revision if row else 0) != condition.message.mod_revision:
+                return False
+        data.write({put.key.decode(): put.value for put in puts})
+        for change in changes:
+            self.delete(change.request_delete_range.key.decode())
+        return True
 
     def members(self) -> list[SimpleNamespace]:
         places = [host.machine.place for host in self._world.serving() if host.is_listed]
@@ -271,6 +305,17 @@ def _unseal(key: str, sealed: str) -> bytes | None:
     return message.encode() if recipient == keys.public_of(key) else None
 
 
+def _issue(
+    authority: certificates.Authority, user: str, public: str, until_s: int, serial: int, **_: int
+) -> str:
+    return f"{public} {user} {serial} {certificates.public_key(authority.chain)} {until_s}"
+
+
+def _expiry_s(chain: str) -> int:
+    words = chain.split()
+    return int(words[4]) if len(words) > 2 else START_S + certificates.AUTHORITY_LIFE_S
+
+
 def _cheap_cryptography(patch: pytest.MonkeyPatch) -> None:
     """Replace keys and certificates by short names. Only the right key signs or decrypts."""
     numbers = iter(range(1, 10**6))
@@ -288,14 +333,18 @@ def _cheap_cryptography(patch: pytest.MonkeyPatch) -> None:
             "has_signed": lambda public, message, signature: _digest(public, message) == signature,
             "seal": lambda public, message: f"{public} {message.decode()}",
             "unseal": _unseal,
+            "require_plain": lambda public: None,
         },
         certificates: {
             "public_key": lambda chain: chain.split()[0],
             "fingerprint": lambda chain: chain.split()[0],
-            "expiry_s": lambda chain: START_S + certificates.AUTHORITY_LIFE_S,
+            "expiry_s": _expiry_s,
+            "is_for": lambda chain, user, public: chain.split()[:2] == [public, user],
+            "serial_number": lambda chain: int(chain.split()[2]),
+            "is_issued_by": lambda chain, authority: chain.split()[3] == authority.split()[0],
             "anchors": "".join,
         },
-        certificates.Authority: {"create": create, "revoke": lambda *_: b""},
+        certificates.Authority: {"create": create, "issue": _issue, "revoke": lambda *_: b""},
         derived: {"is_fresh": lambda *_: True},
         stand_in: {"install": lambda *_: []},
     }

@@ -1,0 +1,59 @@
+"""The folder of a renewing program, which asks the model's stewards for certificates."""
+
+from __future__ import annotations
+
+from corum.home.trust import certificates, keys, renewals
+from corum.home.trust.renewals import Answer, Ledger, Request
+from corum.home.trust.roster import Roster, Secrets
+from home.model.world import Data
+
+LIFE_S = 7 * certificates.DAY_S
+
+
+class Folder:
+    def __init__(self, user: str, enrolment: str, key: str, chain: str) -> None:
+        self.user, self.enrolment = user, enrolment
+        self.chains = [chain]
+        """All that it has ever had."""
+        self.key, self._next_key = key, ""
+        self._request = b""
+
+    @staticmethod
+    def issued(name: str, now_s: int, roster: Roster, secrets: Secrets) -> Folder:
+        """Do to the roster what `access add --renewing` does."""
+        program, key = roster.programs[name], keys.new_key()
+        program.renewal_life_s = LIFE_S
+        program.prepare(roster.trust["clients"].trusted)
+        chain = renewals.issue(program, roster, secrets, keys.public_of(key), now_s)
+        return Folder(program.user, program.enrolment, key, chain)
+
+    def certificates(self) -> list[tuple[int, str]]:
+        """Return the serial numbers and authorities."""
+        return [(certificates.serial_number(chain), chain.split()[3]) for chain in self.chains]
+
+    def belongs_to(self, roster: Roster) -> bool:
+        trusted = map(certificates.fingerprint, roster.trust["clients"].trusted)
+        enrolments = {program.enrolment for program in roster.renewing().values()}
+        return self.enrolment in enrolments and self.certificates()[-1][1] in trusted
+
+    def ask(self, cluster: Data, now_s: int) -> bool:
+        """Return False if the user has no key for requests."""
+        self._next_key = keys.new_key()
+        if not renewals.decoded(cluster.values.get(renewals.ledger_key(self.user)), Ledger):
+            return False
+        request = Request(self.chains[-1], float(now_s), keys.public_of(self._next_key))
+        self._request = request.sign(self.key)
+        cluster.write({renewals.request_key(self.user): self._request})
+        return True
+
+    def waits_in(self, cluster: Data) -> bool:
+        return cluster.values.get(renewals.request_key(self.user)) == self._request
+
+    def take_answer(self, cluster: Data) -> bool:
+        answer = renewals.decoded(cluster.values.get(renewals.request_key(self.user)), Answer)
+        if not (answer and answer.certificate):
+            return False
+        assert certificates.is_for(answer.certificate, self.user, keys.public_of(self._next_key))
+        self.key = self._next_key
+        self.chains.append(answer.certificate)
+        return True

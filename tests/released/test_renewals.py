@@ -1,0 +1,32 @@
+"""A roster of format 4, and the documents of renewals in format 1. Never regenerate the samples.
+
+A program's machine may run any release, so stewards must go on reading and writing these.
+"""
+
+import json
+from pathlib import Path
+
+from corum.home.runtime.renewer import State
+from corum.home.trust import certificates, renewals
+from corum.home.trust.renewals import Answer, Ledger, Notice
+from released.test_roster import sample
+
+TEXTS = json.loads(Path(__file__).with_name("renewal-format-1.json").read_text())
+DOCUMENTS = {name: text.encode() for name, text in TEXTS.items()}
+
+
+def test_a_folder_of_format_1_renews_and_its_removal_revokes_it() -> None:
+    roster, ledger = sample("roster-format-4"), renewals.decoded(DOCUMENTS["ledger"], Ledger)
+    program, now_s = roster.programs["app"], ledger.since_s
+    assert (roster.format, program.renewal_life_s, program.issued_by_hand()) == (4, 604_800, [])
+    assert renewals.authenticated(DOCUMENTS["request"], program, roster, (), now_s).key
+    report = renewals.authenticated(DOCUMENTS["report"], program, roster, (), now_s)
+    state = renewals.decoded(DOCUMENTS["state"], State)
+    assert ledger.folders[state.reported].usage == report.usage
+    signers = certificates.public_keys(roster.trust["clients"].current)
+    assert Notice.verified(DOCUMENTS["notice"], signers) == Notice.of(roster)
+
+    chain = renewals.decoded(DOCUMENTS["answer"], Answer).certificate
+    roster.dismiss_users(["app"])
+    assert [issued.serial for issued in roster.revoked] == [certificates.serial_number(chain)]
+    assert roster.format == 1
