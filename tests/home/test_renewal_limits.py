@@ -49,7 +49,7 @@ class Scene(history.History):
         return self.answer(request.sign(self.folder.key))
 
     def report(self, folder: Folder, place: str, *endpoints: str) -> str:
-        usage = Usage(place, LIFE_S, list(endpoints))
+        usage = Usage(place, LIFE_S, list(map(renewals.digest, endpoints)))
         request = Request(folder.chains[-1], float(self.world.time_s), usage=usage)
         return self.answer(request.sign(folder.key)).refusal
 
@@ -152,6 +152,16 @@ def test_a_removal_after_a_recovery_revokes_the_renewals_that_only_a_returning_m
     scene.settle()
     revoked = {issued.serial for issued in scene.manager.roster().revoked}
     assert certificates.serial_number(folder.chains[-1]) in revoked
+
+
+def test_keys_that_were_imported_with_new_versions_are_usable(scene: Scene) -> None:
+    cluster = scene.world.cluster
+    assert scene.renewal().certificate
+    values = {key: cluster.values[key] for key in cluster.counts}
+    cluster.counts.clear()
+    cluster.write(values)
+    scene.settle()
+    assert scene.renewal().certificate
 
 
 def test_a_replayed_notice_brings_back_no_retired_authority() -> None:

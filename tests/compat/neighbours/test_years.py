@@ -109,6 +109,9 @@ class Scene:
 
     def live(self, steps: int) -> None:
         def are_renewed() -> bool:
+            logs = [folder.with_suffix(".log").read_text() for folder in self.folders]
+            if not all(log.endswith(" UTC.\n") for log in logs):  # a run is under way
+                return False
             ends_s = [certificates.expiry_s((f / "client.crt").read_text()) for f in self.folders]
             left = (min(ends_s) - time.time()) / DAY_S - self.years.days
             homes = [self.folder / name for name in self.members]

@@ -65,21 +65,29 @@ def renew(
     from corum.home.files.program_folder import ProgramFolder
     from corum.home.runtime.renewer import Renewer
 
-    renewer, shown_s = Renewer(ProgramFolder(folder), reload, click.echo), 0.0
+    is_news = True
+
+    def report(text: str) -> None:
+        nonlocal is_news
+        is_news = True
+        click.echo(text)
+
+    renewer = Renewer(ProgramFolder(folder), reload, report)
     while True:
         try:
             end_s = renewer.run(timeout_s, force=force)
         except (Refused, ClientError, OSError) as error:
             if every_s is None:
                 raise click.ClickException(str(error)) from None
+            is_news = True
             note(f"Error: {error}")
             time.sleep(max(every_s, AFTER_FAILURE_S))
             continue
-        if end_s != shown_s:
+        if is_news:
             click.echo(f"{folder} is current. Its certificate lasts until {_minute(end_s)}.")
         if every_s is None:
             return
-        shown_s, force = end_s, False
+        is_news = force = False
         time.sleep(every_s)
 
 

@@ -112,9 +112,9 @@ class Desk:
             ledger.period_s = now_s
             box.close(ledger)
             _log.warn("a program may not renew for an hour", user=user, reason=misuse)
-        elif box.request and box.request.version > ledger.version:
+        elif box.request and box.version > ledger.version:
             self._answer(manager, roster, box, box.request.value, ledger, now_s)
-        elif ledger.life_s != program.renewal_life_s:
+        elif (ledger.life_s, ledger.version) != (program.renewal_life_s, box.version):
             ledger.life_s = program.renewal_life_s
             box.store(ledger, b"")
         else:
@@ -170,6 +170,7 @@ class _Box:
         row = next(iter(found), None)
         self.ledger = _ledger_in(row, program)
         self.request = client.get(self._request_key, revision=found.header.revision)
+        self.version = self.request.version if self.request else 0
         self._ledger_revision = row.mod_revision if row else 0
         self._unchanged = {KEY: roster_revision, self._ledger_key: self._ledger_revision}
 
@@ -188,7 +189,7 @@ class _Box:
 
     def store(self, ledger: Ledger, answer: bytes, further: Sequence[Operation] = ()) -> None:
         request = self.request
-        ledger.version = (request.version if request else 0) + 1
+        ledger.version = self.version + 1
         unchanged = self._unchanged | {self._request_key: request.mod_revision if request else 0}
         _store(self._client, unchanged, [*self._puts(ledger, answer), *further])
 

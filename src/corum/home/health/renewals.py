@@ -12,7 +12,7 @@ from corum.common.plain_text import printable
 from corum.home.admin.renewals import ledger_of
 from corum.home.trust import certificates
 from corum.home.trust.certificates import DAY_S
-from corum.home.trust.renewals import DUE, OVERDUE, Folder, Ledger
+from corum.home.trust.renewals import DUE, OVERDUE, Folder, Ledger, digest
 from corum.home.trust.roster import Roster
 
 
@@ -80,7 +80,7 @@ def _overdue(name: str, ledger: Ledger, folder: Folder, roster: Roster, now_s: f
 def _endpoints(name: str, folder: Folder, roster: Roster) -> Iterator[Finding]:
     """Warn before the removal of the last machine that a folder knows."""
     used, wanted = folder.usage.endpoints, roster.program_endpoints()
-    known = [one.place.name for one in roster.machines if one.place.client_url in used]
+    known = [one.place.name for one in roster.machines if digest(one.place.client_url) in used]
     if used and len(known) <= 1 and len(known) < min(len(used), len(wanted)):
         host, _, path = printable(folder.usage.place).partition(":")
         members = f"only the member {known[0]}" if known else "no member any more"

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import socket
 import subprocess
 import time
@@ -25,6 +26,7 @@ from corum import Client, errors
 from corum.client.errors import ClientError, Unreachable
 from corum.client.options import Options
 from corum.client.requests import mod_revision, put, version
+from corum.common.addresses import parse
 from corum.common.files import locked
 from corum.common.plain_text import printable
 from corum.common.retry import Blocked
@@ -77,7 +79,10 @@ class Files:
             certificates.public_keys(ca)
             if certificates.public_key(chain) != keys.public_of(key):
                 raise ValueError(f"{KEY} does not belong to {CERTIFICATE}")
-            return Files(ca, chain, key, list(Options(listed).endpoints))
+            endpoints = list(Options(listed).endpoints)
+            if any(parse(url).scheme not in ("", "https") for url in endpoints):
+                raise ValueError(f"{ENDPOINTS} must have https URLs")
+            return Files(ca, chain, key, endpoints)
         except ValueError as error:
             raise Refused(
                 f"{folder.path} is not a complete folder of `corum access add`: {error}"
@@ -89,7 +94,7 @@ class Files:
 
     @property
     def key_id(self) -> str:
-        return renewals.key_id(certificates.public_key(self.chain))
+        return renewals.digest(certificates.public_key(self.chain))
 
     @contextmanager
     def connected(self) -> Generator[Client]:
@@ -110,7 +115,8 @@ class Renewer:
 
     def __init__(self, folder: ProgramFolder, reload: str | None, report: Report) -> None:
         self._folder, self._reload, self._report = folder, reload, report
-        self._place = f"{socket.gethostname()}:{folder.path}"[:300]
+        place = f"{socket.gethostname()}:{folder.path}"
+        self._place = re.sub("[^ -~]", "?", place)[: renewals.PLACE_MAX]
         self._state = State()
 
     def run(self, timeout_s: float, *, force: bool = False) -> float:
@@ -174,8 +180,11 @@ class Renewer:
                 public = keys.public_of(new.key)
                 new.chain = _ask(client, old, Request(old.chain, time.time(), public))
                 _require_fit(new, old.user, notice)
-        if new != old:
-            new.try_out()
+        try:
+            if new != old:
+                new.try_out()
+        except ClientError as error:  # each attempt costs a certificate
+            raise Blocked(f"the new files do not work: {error}", pause_s=ANSWER_S) from None
         if new.ca != old.ca:
             folder.write(CA, new.ca)
             self._report(f"Wrote {folder.path / CA}.")
@@ -242,7 +251,8 @@ class Renewer:
     def _confirm(self, notice: Notice) -> None:
         state, files = self._state, Files.read(self._folder)
         endpoints = [] if notice.is_balanced(files.endpoints) else files.endpoints
-        usage = Usage(self._place, state.life_s, endpoints[: renewals.ENDPOINTS_MAX])
+        digests = sorted(map(renewals.digest, endpoints[: renewals.ENDPOINTS_MAX]))
+        usage = Usage(self._place, state.life_s, digests)
         with files.connected() as client:
             known = _ledger(client, files)[0].folders.get(files.key_id)
             if known is None or known.usage != usage:

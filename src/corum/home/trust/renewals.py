@@ -48,7 +48,9 @@ OVERDUE: Final = 1 / 2
 CLOCKS_DIFFER_MAX: Final = 1 / 6
 """These three are parts of a certificate's life. The first two count the part that is left."""
 
-_Short = Annotated[str, msgspec.Meta(max_length=300)]
+PLACE_MAX: Final = 200
+
+_Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 
 def request_key(user: str) -> str:
@@ -68,9 +70,9 @@ def is_own_key(key: bytes, end: bytes) -> bool:
     return key.startswith(PREFIX.encode()) and not end
 
 
-def key_id(public: str) -> str:
-    """Return the name under which the ledger lists the folder that has this key."""
-    return hashlib.sha256(public.encode()).hexdigest()[:16]
+def digest(text: str) -> str:
+    """Return the short name under which a ledger lists a public key or an endpoint."""
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def decoded(document: bytes | None, kind: type[T]) -> T | None:
@@ -120,12 +122,15 @@ class Notice:
 
 @dataclass
 class Usage:
-    """What a folder says about itself, once its program has loaded the files."""
+    """What a folder says about itself, once its program has loaded the files.
 
-    place: _Short
+    Each answer writes the whole ledger, so all fields are short.
+    """
+
+    place: Annotated[str, msgspec.Meta(pattern=r"\A[ -~]*\Z", max_length=PLACE_MAX)]
     """Its host name and path."""
     life_s: Annotated[int, msgspec.Meta(gt=0, lt=2**40)]
-    endpoints: Annotated[list[_Short], msgspec.Meta(max_length=ENDPOINTS_MAX)]
+    endpoints: Annotated[list[_Digest], msgspec.Meta(max_length=ENDPOINTS_MAX)]
     """Empty if it uses one of the further names."""
 
 
@@ -137,7 +142,7 @@ class Request:
     now_s: float
     key: str = ""
     usage: Usage | None = None
-    replaces: _Short = ""
+    replaces: str = ""
     """The key under which this folder has last reported."""
     format: Literal[1] = 1
 
@@ -230,7 +235,7 @@ def authenticated(
 def record(ledger: Ledger, request: Request, usage: Usage, roster: Roster, now_s: float) -> None:
     """Note what a folder uses. In a full ledger it replaces an overdue one. Raises Refused."""
     chain, folders = request.certificate, ledger.folders
-    own = key_id(certificates.public_key(chain))
+    own = digest(certificates.public_key(chain))
     if len(folders.keys() - {own, request.replaces}) >= FOLDERS_MAX:
         overdue = [name for name, one in folders.items() if ledger.is_overdue(one, roster, now_s)]
         if not overdue:
