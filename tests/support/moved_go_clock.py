@@ -8,6 +8,8 @@ import ctypes
 import struct
 from pathlib import Path
 
+from support.waiting import until
+
 _CODE_BYTES = 64
 _OFFSET_AT = 24
 _CODE = bytes.fromhex(
@@ -30,7 +32,7 @@ def _vdso_of(pid: object) -> range:
 def move(pid: int, offset_s: int) -> None:
     """Set how far the process's clock is ahead. It may be called again."""
     own = ctypes.CDLL("linux-vdso.so.1")["__vdso_clock_gettime"]
-    vdso = _vdso_of(pid)
+    vdso = until(lambda: _vdso_of(pid), tolerating=(ValueError,))  # the kernel may still load it
     entry = vdso.start + ctypes.cast(own, ctypes.c_void_p).value - _vdso_of("self").start
     spare = vdso.stop - _CODE_BYTES
     with open(f"/proc/{pid}/mem", "r+b", buffering=0) as memory:
