@@ -27,7 +27,7 @@
 
     - name: Write them for the program's user
       ansible.builtin.copy:
-        content: "{{ item.content | b64decode }}"
+        content: "{{ item.content | b64decode | replace(source, folder) }}" # env has paths
         dest: "{{ folder }}/{{ item.item }}"
         owner: "{{ corum_logins[program] }}"
         mode: "0600"
