@@ -125,7 +125,7 @@ def test_only_a_program_that_is_allowed_to_renews_and_it_needs_no_new_files(
     assert "with a new key" in program.renew()
     with first.connected() as client:  # a connection outlasts its certificate
         client.get("/app/a")
-        assert "Revoked 1" in program.remove("--expiring", "--within", 400)
+        assert "Revoked 1" in program.remove("--expiring", "--within", 400, "--force")
         assert "revoked" in refusal_of(client, first, request_of(first))
     assert "with a new key" in program.renew("--force")
     program.remove()
