@@ -26,7 +26,7 @@ MAY_USE_ANY: Final = ("src/corum/server/core/callers.py",)
 """The transport's tuple of a call's metadata."""
 
 CORES: Final = (
-    *("raft", "mvcc", "auth", "v2store", "membership"),
+    *("raft", "mvcc", "auth", "v2store", "membership", "server/space"),
     *("lease.py", "backend/memory_backend.py", "backend/backend.py"),
     *("backend/chunks.py", "backend/layers.py", "backend/layered.py"),
     *("recipes/balance.py", "recipes/range_state.py", "recipes/stm_sets.py"),

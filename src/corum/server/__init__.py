@@ -109,4 +109,5 @@ Each line imports only from the lines below it. Read `core.context`, `turn_loop`
     v2/, leases/                the v2 store; lease expiry and renewal
     auth/, cluster/, drive      users; members and leadership; Raft's output
     core/                       the context, the stores, and the queues that all parts use
+    space/                      the rules about disk space, as pure functions
 """

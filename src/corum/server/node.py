@@ -44,7 +44,6 @@ from corum.server.turn_loop import TurnLoop
 from corum.server.upkeep.corruption import Corruption
 from corum.server.upkeep.damage import Damage
 from corum.server.upkeep.disk_poll import DiskPoll
-from corum.server.upkeep.disk_reserve import DiskReserve
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Maintenance
@@ -82,7 +81,7 @@ class Node:
         self._make_queues(RequestIds(members.local, start_ms))
         proposals, reads = self.proposals, self.reads
         self.auth = auth = Auth(context, stores, proposals, reads)
-        self.deletions = deletions = DeletionBudget(context, stores, proposals)
+        deletions = DeletionBudget(context, stores, proposals)
         self.admission = Admission(context, auth, stores.alarms, self.space, deletions, proposals)
         self.cluster = cluster = ClusterManagement(context, stores.v2, proposals, reads)
         self.leases = Leases(context, stores.lessor, reads, proposals, cluster.leader_queries)
@@ -128,6 +127,7 @@ class Node:
             self.alarm_requests.raise_no_space,
             is_exempt=self._may_pass_quota,
             written_bytes=self._written_bytes,
+            limits=self.state.limits,
         )
 
     def _written_bytes(self) -> int:
@@ -147,15 +147,9 @@ class Node:
         self.maintenance = Maintenance(
             context, stores, self.space, commits, self.proposals, self.applier
         )
-        reserve = DiskReserve(context, self.space, self.deletions)
+        defragmentation = self.maintenance.defragmentation
         self.disk_poll = DiskPoll(
-            context,
-            stores.alarms,
-            self.space,
-            self.deletions,
-            reserve,
-            self.disk,
-            self.maintenance.defragmentation,
+            context, stores.kv, stores.alarms, self.space, self.disk, defragmentation
         )
         self.installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions

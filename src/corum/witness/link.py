@@ -22,7 +22,7 @@ from corum.peer.links import Call, Channel, Collected, Peer
 from corum.peer.rules import Headers, Identity
 from corum.peer.stream import APP, MESSAGE, TIMEOUTS, Wire
 from corum.server.core.peering import Appends
-from corum.server.core.space import UNLIMITED
+from corum.server.space.sizes import UNLIMITED
 from corum.server.upkeep.damage import HEALTH_PATH
 from corum.server.upkeep.disk_poll import SPARE_PATH
 from corum.server.writes.skipped_entries import POSITION_PATH

@@ -12,9 +12,11 @@ from corum.backend.thresholds import DEFAULT
 from corum.common.values import GIB, MIB
 from corum.pb import rpc
 from corum.server.core.callers import http_meta
-from corum.server.core.deletion_budget import FEW_KEYS, KEY_BYTES, TOO_LARGE
-from corum.server.core.ports import DiskReading
+from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.policies import KV, LEASE
+from corum.server.space.deletions import KEY_BYTES
+from corum.server.space.member import DiskReading
+from corum.server.space.sizes import FEW_KEYS
 from server.services.members import run_for
 from support.build import delete, op, put
 from support.lone_member import Member

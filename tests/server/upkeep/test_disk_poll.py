@@ -9,10 +9,11 @@ import pytest
 from corum import errors
 from corum.common.values import GIB, MIB
 from corum.server.core.callers import http_meta
-from corum.server.core.deletion_budget import PAGE_BYTES
-from corum.server.core.ports import DiskReading
 from corum.server.policies import KV, MAINTENANCE
-from corum.server.upkeep.disk_poll import FULL, SPARE_PATH
+from corum.server.space.majority import FULL
+from corum.server.space.member import DiskReading
+from corum.server.space.sizes import PAGE_BYTES
+from corum.server.upkeep.disk_poll import SPARE_PATH
 from server.nodes import Nodes
 from support.build import put
 

@@ -21,6 +21,8 @@ from corum.raft import Entry, HardState, Message, Snapshot
 from corum.server.core.auto_compaction import Policy
 from corum.server.core.outbox import Answers
 from corum.server.core.peering import Peering
+from corum.server.space.member import DiskReading
+from corum.server.space.sizes import REAL, Sizes
 from corum.telemetry.metrics import Metrics
 
 Tokens: TypeAlias = SimpleTokens | JwtTokens
@@ -33,18 +35,6 @@ CLIENTS: Final = "clients"
 """Large reads."""
 UPKEEP: Final = "upkeep"
 """Compaction, hashes, usage reports, the scrub and defragmentation."""
-
-
-@value
-class DiskReading:
-    """The space of a member's file systems at one moment."""
-
-    database_bytes: int
-    """The size that the database file could reach: its present one, plus the free space."""
-    log_claim_bytes: int = 0
-    """The part of that free space which the log needs for its next segment."""
-    log_left_bytes: int | None = None
-    """The unwritten part of the log's current segment, if there is no space for another."""
 
 
 @value
@@ -79,6 +69,7 @@ class NodeConfig:
     """Creates a file that is deleted when it is closed. A worker calls it."""
     measure_disk: Callable[[], DiskReading] | None = None
     """A worker calls it. Raises OSError. None for a member without files."""
+    space_sizes: Sizes = REAL
     scrub_place: ScrubPlace = SCRUB_START
     """Where the first scrub continues."""
     save_scrub_place: Callable[[ScrubPlace], object] = tuple

@@ -7,7 +7,7 @@ The quota is checked twice, as in etcd. Before proposing, a member refuses a wri
 and raises the alarm. A write that exceeds the quota only when it is applied still takes effect on
 every member, but its client gets an error.
 
-The first check also keeps writes out of the disks' reserve, which `upkeep.disk_reserve` measures.
+The first check also keeps writes out of the disks' reserve, by the rules of `server.space`.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from corum.pb.codec.records import alarm_bytes
 from corum.pb.codec.requests import Plan, Put, Step
 from corum.server.core import operations as op
 from corum.server.core.requests import Request
+from corum.server.space.limits import Limits
+from corum.server.space.sizes import NEARLY_FULL_PERCENT
 from corum.telemetry.logger import Logger
 
 QUOTA_DEFAULT: Final = 2 * GIB
 PUT_COST: Final = 256
 """The overhead that the quota counts for a put, on top of key and value (etcd's estimate)."""
 GRANT_COST: Final = 64
-NEARLY_FULL_PERCENT: Final = 80
-UNLIMITED: Final = 1 << 60
 NOSPACE: Final = 1
 CORRUPT: Final = 2
 
@@ -119,6 +119,7 @@ class Space:
         *,
         is_exempt: Callable[[], bool] = lambda: False,
         written_bytes: Callable[[], int] = lambda: 0,
+        limits: Limits | None = None,
     ) -> None:
         """A `quota_bytes` of 0 means the default of 2 GiB, and a negative one means no limit.
 
@@ -131,15 +132,11 @@ class Space:
         self._is_exempt = is_exempt
         self._pinned_bytes = 0
         self.written_bytes = written_bytes
-        self.written_bytes_max = UNLIMITED
-        """The value of that counter at which no majority has its reserve left."""
-        self.disk_headroom_bytes = UNLIMITED
-        """What a commit can write to this member's disk, including the reserve."""
-        self.is_disk_nearly_full = False
+        self._limits = limits or Limits()
 
     @property
     def is_nearly_full(self) -> bool:
-        if self.is_disk_nearly_full:
+        if self._limits.is_nearly_full:
             return True
         return 0 < NEARLY_FULL_PERCENT * self.quota_bytes <= self.used_bytes * 100
 
@@ -176,7 +173,7 @@ class Space:
 
     def disks_spare_bytes(self) -> int:
         """Return what a majority of the disks can take before their reserve; negative within it."""
-        return self.written_bytes_max - self.written_bytes()
+        return self._limits.majority.written_bytes_max - self.written_bytes()
 
     def unchecked_bytes(self) -> int:
         """Return the cost up to which the writes of one turn need no `admit`."""

@@ -9,6 +9,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.raft import ConfState, RawNode, Role, Snapshot, SoftState
 from corum.server.core.timings import Timings
+from corum.server.space.limits import Limits
 
 
 class TurnClock(Protocol):
@@ -28,7 +29,6 @@ class NodeState:
         "applied_term",
         "awaits_commit",
         "backend_full",
-        "commit_rows_max",
         "conf_state",
         "consistent_index",
         "consistent_term",
@@ -39,6 +39,7 @@ class NodeState:
         "leader_committed",
         "leader_since_ns",
         "lease_entries",
+        "limits",
         "log_full",
         "now_ns",
         "previewed_index",
@@ -68,10 +69,10 @@ class NodeState:
         """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False
         """The backend's disk is full."""
-        self.commit_rows_max = 1 << 60
-        """The index rows that one commit may write, because the disk has space for their pages."""
+        self.limits = Limits()
+        """What the disks can take."""
         self.awaits_commit = False
-        """That many rows are pending, so no entry is applied until the running commit ends."""
+        """The next commit has all the index rows that fit, so entries wait for the running one."""
         self.leader = 0
         """Id of the leader; 0: none is known."""
         self.role = Role.FOLLOWER

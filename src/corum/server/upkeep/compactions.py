@@ -7,7 +7,7 @@ from typing import Final
 
 from corum import errors
 from corum.common.gotext import format_duration
-from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.compaction import SLICE_BYTES, Compaction, Deletions
 from corum.pb import rpc
 from corum.server.core.auto_compaction import Policy
@@ -19,6 +19,7 @@ from corum.server.core.proposals import Proposals
 from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
+from corum.server.space.member import rewrite_bytes
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import BACKLOG_BATCHES, Commits
@@ -34,16 +35,6 @@ A write leaves about three rows to visit, so a compaction is faster however long
 """
 BATCHES_MAX: Final = 32
 """The largest slice, as a multiple of `--compaction-batch-limit`."""
-HEADROOM_PARTS: Final = 4
-"""One commit may rewrite this fraction of the quota's rest, or of the file's free pages, but no
-more than this fraction of the disk's headroom.
-
-The pages that it frees can be reused two commits later, so the file grows by a few such parts.
-"""
-GROWTH_PARTS: Final = 250
-"""At the quota, it may still rewrite this fraction of the file."""
-REWRITE_BYTES_MIN: Final = MIB // 8
-REWRITE_BYTES_MAX: Final = 32 * MIB
 SUSPENDED: Final = (
     "etcdserver: compacted, but this member frees no space while its data is damaged; restart it"
 )
@@ -68,6 +59,7 @@ class Compactions:
         self._delay_ns = config.thresholds.compaction_delay_ns
         self._backend = context.backend
         self._space = space
+        self._sizes = config.space_sizes
         self._jobs = context.ports.jobs
         self.hashes: Final = CompactionHashes(stores.kv, context.ports.logger)
         self._commits = commits
@@ -220,13 +212,12 @@ class Compactions:
         self._batches = min(max(1 + extra_rows // self._rows, self._batches // 2), BATCHES_MAX)
         is_outrun = self._is_outrun(compaction)
         if is_outrun or not self._allowed_bytes:
-            headroom_bytes = self._space.disk_headroom_bytes
-            if not is_outrun:
+            headroom_bytes = self._state.limits.own.headroom_bytes
+            if not is_outrun:  # near the quota, the file should not grow either
                 headroom_bytes = min(
                     headroom_bytes, max(self._space.free_bytes(), backend.size_reusable)
                 )
-            parts = backend.size // GROWTH_PARTS, headroom_bytes // HEADROOM_PARTS
-            self._allowed_bytes = min(max(REWRITE_BYTES_MIN, *parts), REWRITE_BYTES_MAX)
+            self._allowed_bytes = rewrite_bytes(backend.size, headroom_bytes, self._sizes)
         rows_max = self._batches * self._rows
         bytes_max = min(self._allowed_bytes // 2, self._batches * SLICE_BYTES)
 

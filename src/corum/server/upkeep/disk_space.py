@@ -22,7 +22,7 @@ class DiskSpace:
         self._state = context.state
         self._leadership = leadership
         self._requests = requests
-        self._is_commit_stuck = self._is_majority_full = False
+        self._is_commit_stuck = False
         self._logger = context.ports.logger
         self._full_gauge = context.ports.metrics.disk.full
         self._log = context.ports.log
@@ -67,9 +67,8 @@ class DiskSpace:
         self._full_gauge.set(self.is_full)
         self._update_backend_flag()
 
-    def majority_reported(self, *, is_full: bool) -> None:
-        """`is_full` means that the members whose writes still fit are no majority."""
-        self._is_majority_full = is_full
+    def majority_reported(self) -> None:
+        """Decide again whether the cluster needs this member."""
         if self._is_commit_stuck:
             self._update_backend_flag()
 
@@ -82,4 +81,4 @@ class DiskSpace:
     @property
     def _is_needed(self) -> bool:
         """Whether the others lack a quorum without this member."""
-        return self._state.votes_alone or self._is_majority_full
+        return self._state.votes_alone or self._state.limits.majority.is_full

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.common.values import MIB, NS_PER_S
+from corum.common.values import NS_PER_S
 from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
 from corum.server.core.space import NOSPACE, Alarms, Space
+from corum.server.space.majority import has_recovered
 from corum.server.upkeep.disk_poll import DiskPoll
 
 WARNINGS: Final = (90, 80)
@@ -21,8 +22,6 @@ MARGIN: Final = 5
 """Usage must fall this many percentage points below a threshold to rearm its warning."""
 RECOVERED: Final = 90
 """The alarm is cleared below this percentage of the quota."""
-SPARE_BYTES_ENOUGH: Final = 16 * MIB
-"""The disks must have a like margin beyond their reserve, but no more than this."""
 PAUSE_NS: Final = 3 * NS_PER_S
 """Space must stay free this long before the alarm is cleared.
 
@@ -52,6 +51,7 @@ class SpaceRecovery:
         self._network = context.ports
         self._members = context.members
         self._enabled = context.config.recovers_space
+        self._sizes = context.config.space_sizes
         self._warned = 0
         self._next_ns = 0
 
@@ -72,8 +72,8 @@ class SpaceRecovery:
             self._requests.end_no_space(raisers[0])
 
     def _are_disks_short(self) -> bool:
-        margin_bytes = self._backend.size_in_use * (100 - RECOVERED) // 100
-        return self._space.disks_spare_bytes() < min(margin_bytes, SPARE_BYTES_ENOUGH)
+        spare_bytes = self._space.disks_spare_bytes()
+        return not has_recovered(spare_bytes, self._backend.size_in_use, self._sizes)
 
     def _acts_for(self, member: int) -> bool:
         """Whether it is up to this member to end the alarm of `member`."""

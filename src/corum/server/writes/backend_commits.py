@@ -5,7 +5,7 @@ starts when the oldest write has waited almost a second, or after 10,000 operati
 (`--backend-batch-limit`). It starts sooner at a tick that finds `EAGER_BYTES` pending, so that the
 file's size is recent. Writes that follow a quiet second are committed at the first tick without
 one, so that a copy of an idle member's file is complete. `--backend-batch-interval` replaces the
-second and these two rules. On a nearly full disk, `NodeState.commit_rows_max` limits each commit.
+second and these two rules. On a nearly full disk, `OwnLimits.commit_rows_max` limits each commit.
 
 Only one commit runs at a time. Each batch carries the applied index and its term, so a restart
 replays the log from there and applies nothing twice.
@@ -131,7 +131,7 @@ class Commits:
     def _is_index_due(self) -> bool:
         """Whether more index rows might not fit on the disk."""
         # This runs in each turn with a write, and `Backend.own_pending` is not compiled.
-        return pending_rows(self._index, OWN_BUCKETS) >= self._state.commit_rows_max
+        return pending_rows(self._index, OWN_BUCKETS) >= self._state.limits.own.commit_rows_max
 
     def _is_index_idle(self, now_ns: int) -> bool:
         rows, idle_ns = pending_rows(self._index, OWN_BUCKETS), now_ns - self._idle_since_ns

@@ -128,7 +128,8 @@ class CommittedEntries:
         self._guard()
         self._changes.begin_batch()
         applier = self._applier
-        limit = applier.written_total + min(self._slice_keys, self._state.commit_rows_max // 2)
+        rows_max = self._state.limits.own.commit_rows_max
+        limit = applier.written_total + min(self._slice_keys, rows_max // 2)
         last: Entry | None = None
         until_ns = self._clock_ns() + SLICE_NS
         try:
