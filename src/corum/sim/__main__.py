@@ -18,6 +18,7 @@ from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.coverage import summary
 from corum.sim.pair_simulation import PAIRS, PairSimulation
 from corum.sim.simulation import Simulation
+from corum.sim.space_simulation import SpaceSimulation
 from corum.sim.witness_simulation import WitnessSimulation
 from corum.sim.workloads.features import PLAIN, random_features
 
@@ -46,6 +47,7 @@ def main() -> int:
         help="uneven machines, with this pair or the seed's",
     )
     parser.add_argument("--witness", action="store_true", help="two machines and a bucket")
+    parser.add_argument("--space", action="store_true", help="small disks that fill up")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--fail-fast", action="store_true", help="stop at the first failed seed")
     parser.add_argument("--steps", action="store_true", help="print the whole trace")
@@ -57,7 +59,7 @@ def main() -> int:
         seeds += range(int(first), int(last or first) + 1)
     seeds = seeds or [1]
     shown = (arguments.members, arguments.steps, arguments.story, arguments.plain, arguments.pairs)
-    jobs = [(seed, *shown, arguments.witness) for seed in seeds]
+    jobs = [(seed, *shown, arguments.witness, arguments.space) for seed in seeds]
     begin, failed = time.monotonic(), list[int]()
     told: list[Counter[str]] = []
     for done, (seed, hash_, failure, counts) in enumerate(_outcomes(jobs, arguments.jobs), 1):
@@ -86,7 +88,7 @@ def main() -> int:
 
 
 def _outcomes(
-    jobs: list[tuple[int, int, bool, int, bool, str, bool]], processes: int
+    jobs: list[tuple[int, int, bool, int, bool, str, bool, bool]], processes: int
 ) -> Iterator[Outcome]:
     if processes == 1:
         yield from starmap(run, jobs)
@@ -104,12 +106,15 @@ def run(
     plain: bool = False,
     pair: str = "",
     witness: bool = False,
+    space: bool = False,
 ) -> Outcome:
     """Run one seed; `plain` turns the optional features off. A pair needs three members."""
     on_trace = print if steps else None
     features = PLAIN if plain else random_features(seed)
-    simulation: Simulation | ClusterSimulation | PairSimulation
-    if witness:
+    simulation: Simulation | ClusterSimulation | PairSimulation | SpaceSimulation
+    if space:
+        simulation = SpaceSimulation(seed, on_trace=on_trace)
+    elif witness:
         simulation = WitnessSimulation(seed, on_trace=on_trace, features=features)
     elif pair:
         pair = "" if pair == ANY_PAIR else pair

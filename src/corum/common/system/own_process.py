@@ -6,8 +6,8 @@ import errno
 import os
 import sys
 import threading
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Literal
 
@@ -40,6 +40,19 @@ def limit(name: Literal["NOFILE", "AS"]) -> int:
         return -1
     soft, _ = resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
     return -1 if soft == resource.RLIM_INFINITY else soft
+
+
+@contextmanager
+def file_size_limit(size_bytes: int) -> Generator[None]:
+    """Let no thread write a file beyond this size meanwhile. Raises OSError on Windows."""
+    if sys.platform == "win32":
+        raise OSError(errno.ENOSYS, "Windows cannot limit the size of files")
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, before[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
 def raise_fd_limit() -> None:

@@ -15,6 +15,9 @@ from corum.backend.backend import BackendFull
 from corum.backend.memory_backend import MemoryDisk
 from corum.pb.codec.log import WalSnapshot
 from corum.pb.codec.raft_values import Snapshot
+from corum.server.space.member import DiskReading, Volumes, must_purge_log, reading_of
+from corum.server.space.sizes import UNLIMITED
+from corum.sim.environment.volume import Volume
 from corum.sim.environment.world import World
 from corum.wal.records import SECTOR_BYTES
 from corum.wal.replay import SegmentName
@@ -109,6 +112,8 @@ class Disk:
         self.is_full = False
         self.log_is_full = False
         """Whether writes to the current segment fail too, as if it were not preallocated."""
+        self.volume: Volume | None = None
+        """Without one, the disk is unlimited unless it `is_full`."""
 
     def fill(self, *, log: bool) -> None:
         self.is_full, self.log_is_full = True, log
@@ -119,10 +124,49 @@ class Disk:
         self.is_full = self.log_is_full = False
         self.backend.error = None
 
-    def check_space(self) -> None:
-        """Raise OSError if the disk is full."""
-        if self.is_full:
+    def check_space(self, log_bytes: int = 0) -> None:
+        """Raise OSError if the disk is full, or the log cannot grow by that much."""
+        if self.is_full or not self._log_can_grow(log_bytes):
             raise OSError(errno.ENOSPC, NO_SPACE)
+
+    def takes_write(self, size_bytes: int) -> bool:
+        """Whether the current segment can take a write, which may pass its reserved space."""
+        if self.volume is None:
+            return not self.log_is_full
+        reserved_bytes = max(self.volume.segment_bytes - len(self.segments[-1].data), 0)
+        return self._log_can_grow(size_bytes - reserved_bytes)
+
+    def _log_can_grow(self, size_bytes: int) -> bool:
+        volume = self.volume
+        return (
+            not volume or size_bytes <= 0 or size_bytes <= volume.log_free_bytes(self.log_bytes())
+        )
+
+    def log_bytes(self) -> int:
+        reserved_bytes = self.volume.segment_bytes if self.volume else 0
+        return sum(max(len(each.data), reserved_bytes) for each in self.segments)
+
+    def free_bytes(self) -> int:
+        return self.volume.free_bytes(self.log_bytes()) if self.volume else UNLIMITED
+
+    def measure(self) -> DiskReading:
+        """Like the daemon's `Volume.measure`."""
+        if must_purge_log(self._look()):
+            self.purge(len(self.snapshots), 1)
+        return reading_of(self._look())
+
+    def _look(self) -> Volumes:
+        volume = self.volume
+        assert volume is not None
+        return Volumes(
+            file_bytes=volume.database_bytes(),
+            free_bytes=self.free_bytes(),
+            log_free_bytes=volume.log_free_bytes(self.log_bytes()),
+            is_shared=volume.holds_log,
+            segment_bytes=volume.segment_bytes,
+            log_offset=len(self.segments[-1].data),
+            has_old_segment=len(self.segments) > 1,
+        )
 
     def segment(self, sequence: int) -> Segment:
         """Return a segment by its number, which is also its descriptor."""

@@ -30,7 +30,7 @@ class SimJobs:
         """Queue a job for the urgent worker, which runs its jobs in order."""
         world = self._machine.world
         free_ns = max(self._urgent_free_ns, self._machine.backend_hangs_until_ns)
-        at_ns = max(free_ns, world.now_ns) + world.delay(JOB_NS)
+        at_ns = max(free_ns, world.now_ns) + world.delay(JOB_NS) + self._machine.commit_ns
         self._urgent_free_ns = at_ns
         self._machine.later(at_ns - world.now_ns, lambda: self._run(run, done))
 

@@ -18,6 +18,7 @@ from corum.backend.layers import Data, Overlay
 from corum.backend.lmdb_backend import LmdbBackend, _Batch
 from corum.backend.thresholds import Thresholds
 from corum.common.steps import Steps
+from corum.common.system.own_process import file_size_limit
 from corum.common.values import MIB
 from corum.daemon.received_databases import Received, take_over
 from corum.raft import Snapshot
@@ -42,7 +43,12 @@ class _FillableBackend(LmdbBackend):
 class _FillableBatch(_Batch):
     def write(self) -> BackendError | None:
         assert isinstance(self._backend, _FillableBackend)
-        return self._backend.disk.backend.error or super().write()
+        disk = self._backend.disk
+        if disk.volume is None:
+            return disk.backend.error or super().write()
+        # The kernel then fails LMDB's write where a full file system would.
+        with file_size_limit(self._backend.path.stat().st_size + disk.free_bytes()):
+            return super().write()
 
 
 class LmdbFiles:
@@ -53,14 +59,19 @@ class LmdbFiles:
         self._directory = TemporaryDirectory(prefix="corum-sim-")
         self._data = DataDir(Path(self._directory.name), None)
         self._data.create()
+        self._path = self._data.backend
         self._opened: list[Backend | IncomingDatabase] = []
 
     def open(self, thresholds: Thresholds) -> Backend:
         self._close_files()
         self._received = Received(self._data)
-        backend = _FillableBackend(self._data.backend, self._disk, thresholds)
+        backend = _FillableBackend(self._path, self._disk, thresholds)
         self._opened.append(backend)
         return backend
+
+    def file_bytes(self) -> int:
+        """Return the length of the file, which a failed commit leaves beyond the last page."""
+        return self._path.stat().st_size
 
     def create(self) -> IncomingDatabase:
         file = self._received.create()

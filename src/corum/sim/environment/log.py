@@ -34,6 +34,9 @@ class Machine(Protocol):
     sync_ns: int
     """How long an fdatasync takes, typically."""
 
+    commit_ns: int
+    """The time that a slow disk adds to each commit of the backend."""
+
     log_hangs_until_ns: int
     backend_hangs_until_ns: int
     """A write that starts before one of these times hangs until then."""
@@ -147,12 +150,13 @@ class SimCut(Cut):
         self._machine = machine
         self._old = machine.disk.segment(plan._old_fd)
         self._old_length = plan._old_bytes
+        self._segment_bytes = plan._segment_bytes
 
     def run(self) -> OSError | None:
         """Sync the old segment and create the new one. Runs as a worker job."""
         disk, effect = self._machine.disk, self._machine.effect
         try:
-            disk.check_space()
+            disk.check_space(self._segment_bytes)
         except OSError as error:
             return error
         effect("cut: new segment prepared")
@@ -192,7 +196,7 @@ class SimWriter:
     def _write(self, token: int, fd: int, data: bytes, sync: bool, ends_ns: int) -> None:
         machine = self._machine
         machine.effect("log: before a write")
-        if machine.disk.log_is_full:
+        if not machine.disk.takes_write(len(data)):
             self._error = self._error or OSError(errno.ENOSPC, NO_SPACE)
         if self._error is not None:
             machine.deliver((LOG_SYNCED, token, self._error, 0))
@@ -220,7 +224,7 @@ class SimWriter:
         assert self._free_ns <= machine.world.now_ns, "the short path overtook the log thread"
         machine.effect("log: before the short path")
         assert self._error is None, "the short path behind a write that failed"
-        if machine.disk.log_is_full:
+        if not machine.disk.takes_write(len(data)):
             self._error = OSError(errno.ENOSPC, NO_SPACE)
             raise self._error
         segment.append(data)

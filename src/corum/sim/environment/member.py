@@ -34,6 +34,7 @@ from corum.sim.environment.databases import Databases, MemoryFiles
 from corum.sim.environment.disk import SYNC_ERRORS, Disk
 from corum.sim.environment.jobs import SimJobs
 from corum.sim.environment.lmdb_databases import LmdbFiles
+from corum.sim.environment.volume import Volume
 from corum.sim.environment.wire import LISTENER
 from corum.sim.environment.world import Violation, World
 from corum.telemetry.metrics import Metrics
@@ -89,7 +90,7 @@ class SimMember(Host[ClientPort]):
         self.sync_ns = world.rng.choice((50_000, 400_000, 5_000_000))
         self.has_sync_spikes = True
         """Whether a sync occasionally takes up to fifty times as long."""
-        self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
+        self.commit_ns = self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
         self.disk = Disk(world)
         self.databases = Databases(self, LmdbFiles(self.disk) if lmdb else MemoryFiles(self.disk))
         self.transport = self.network = ClientPort(world, self)
@@ -121,6 +122,13 @@ class SimMember(Host[ClientPort]):
         self._stall_ns = 0
         self._v2_learners: frozenset[int] = frozenset()
         """Stands for the daemon's note, which outlives a crash."""
+
+    def limit_disk(self, size_bytes: int, *, holds_log: bool) -> None:
+        """Give the disk a size, which the member measures. Call it before the first start."""
+        files = self.databases.files
+        assert isinstance(files, LmdbFiles), "only real files have a size"
+        self.disk.volume = Volume(size_bytes, holds_log, self.segment_bytes, files.file_bytes)
+        self.config = replace(self.config, measure_disk=self.disk.measure)
 
     # ---- life
 

@@ -1,0 +1,84 @@
+"""What a cluster promises about disks that fill up."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.sim.environment.cluster import Cluster
+from corum.sim.environment.machines import Machine
+from corum.sim.environment.world import Violation
+from corum.sim.workloads.sessions import Operation, Process
+
+LOOK_NS: Final = 200 * NS_PER_MS
+"""A write that has failed is repeated after a second, so no failure is missed."""
+RETRY_NS: Final = 3 * NS_PER_S
+"""The time in which a member notices that another program has freed space."""
+FIXED_BYTES: Final = MIB
+"""A store clearly fits if its disk has this, the log, and twice the store's pages."""
+
+
+class SpacePromises:
+    """Raises Violation. It looks at the disks themselves, and uses none of the members' rules."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._world = cluster.world
+        self._excused_until_ns = 0
+        self._peak_bytes = 0
+        """The most that the store has taken since `expect_space`."""
+
+    def watch(self) -> Process:
+        """No majority fills up through the cluster's own writes."""
+        world = self._world
+        while True:
+            yield lambda resume: world.after(LOOK_NS, lambda: resume(None))
+            self._look()
+            full = [each for each in self._cluster.up if each.node.disk.is_full]
+            world.counts["looks at a full minority"] += bool(full)
+            if not self._is_excused and not self._is_majority_left(full):
+                raise Violation(f"the cluster has filled the disks of {full}: {self.describe()}")
+
+    def _look(self) -> None:
+        cluster = self._cluster
+        if any(each.disk.volume and each.disk.volume.other_bytes for each in cluster.machines):
+            self._excused_until_ns = self._world.now_ns + RETRY_NS
+        for each in cluster.up:
+            pending_bytes = each.backend.uncommitted_bytes()
+            self._peak_bytes = max(self._peak_bytes, each.backend.size_in_use + pending_bytes)
+
+    @property
+    def _is_excused(self) -> bool:
+        return self._world.now_ns < self._excused_until_ns
+
+    def _is_majority_left(self, without: list[Machine]) -> bool:
+        return 2 * len(without) < len(self._cluster.machines)
+
+    def expect_space(self) -> None:
+        """Forget how large the store was, after it has been compacted and the alarm has ended."""
+        self._peak_bytes = 0
+
+    def refused(self, operation: Operation) -> None:
+        """A write that clearly fits is taken."""
+        self._look()
+        tight = [each for each in self._cluster.machines if not self._clearly_fits(each)]
+        if not self._is_excused and self._is_majority_left(tight):
+            raise Violation(f"{operation.name} is refused although it fits: {self.describe()}")
+
+    def _clearly_fits(self, machine: Machine) -> bool:
+        volume = machine.disk.volume
+        assert volume is not None
+        log_bytes = machine.disk.log_bytes() + volume.segment_bytes if volume.holds_log else 0
+        needed = FIXED_BYTES + log_bytes + 2 * self._peak_bytes
+        return machine.is_up and needed <= volume.size_bytes
+
+    def describe(self) -> str:
+        return "; ".join(map(_describe, self._cluster.up))
+
+
+def _describe(machine: Machine) -> str:
+    disk, backend = machine.disk, machine.backend
+    return (
+        f"{machine} has {disk.free_bytes() >> 10} KiB free, a log of {disk.log_bytes() >> 10} and a"
+        f" file of {backend.size >> 10}, which uses {backend.size_in_use >> 10}"
+    )

@@ -1,0 +1,257 @@
+"""A run on small disks: clients fill them, leases expire, and an operator makes room again.
+
+The databases are real files. Disks, log segments and the rules' constants are `SCALE` times smaller
+than real ones, so that a few thousand keys fill a disk. Pages keep their size.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from corum.backend.thresholds import DEFAULT
+from corum.common.values import KIB, MIB, NS_PER_MS, NS_PER_S, value
+from corum.pb import rpc
+from corum.server.core.deletion_budget import TOO_LARGE
+from corum.server.core.ports import NodeConfig
+from corum.server.space.sizes import REAL
+from corum.sim.checkers.space import SpacePromises
+from corum.sim.environment.cluster import Cluster, Conditions
+from corum.sim.environment.world import Violation, World
+from corum.sim.workloads.filling import TTL_S, Filling, Keys
+from corum.sim.workloads.sessions import Process, Steps, spawn
+from corum.wal.segments import SEGMENT_BYTES
+
+SCALE: Final = 64
+SEGMENT: Final = SEGMENT_BYTES // SCALE
+PHASE_NS: Final = 600 * NS_PER_S
+RECOVERY_NS: Final = 10 * NS_PER_S
+"""The time in which an expiry or the end of the alarm takes effect, on quick disks."""
+SLOW_COMMITS: Final = 100
+"""A slow disk adds the time of this many commits."""
+LOCK_TTL_S: Final = 3_600
+LOCKS: Final = (b"lock/revoked", b"lock/deleted", b"lock/without a lease")
+
+KINDS: Final = {
+    "small": Keys(53, 100),
+    "long": Keys(400, 1),
+    "medium": Keys(53, 900),
+    "large": Keys(53, 20_000),
+    "leased": Keys(53, 100, is_leased=True),
+    "leased long": Keys(400, 1, is_leased=True),
+}
+CONFIG: Final = NodeConfig(
+    tick_ns=250 * NS_PER_MS,
+    election_ticks=6,
+    election_ms=1_500,
+    batch_operations_max=NodeConfig().batch_operations_max // SCALE,
+    recovers_space=True,
+    space_sizes=REAL.divided(SCALE),
+    thresholds=replace(
+        DEFAULT,
+        own_pending_max=DEFAULT.own_pending_max // SCALE,
+        unindexed_bytes_max=DEFAULT.unindexed_bytes_max // SCALE,
+        large_deletion_keys=DEFAULT.large_deletion_keys // SCALE,
+        log_bytes_max=DEFAULT.log_bytes_max // SCALE,
+    ),
+)
+
+
+@value
+class Story:
+    """What a seed has drawn."""
+
+    kinds: tuple[str, ...]
+    """The kinds of keys. The second one begins when the disks are a third full."""
+    database_bytes: tuple[int, ...]
+    """For each member, the space beyond two segments of the log."""
+    holds_log: bool
+    commit_ms: tuple[int, ...]
+    """For each member, the time that a slow disk adds to a commit."""
+    writers: int
+    pause_ms: int
+    """The time between two writes. At the least, a real disk would get 150 MB or 150,000 keys a
+    second."""
+    only_leader: bool
+    """Whether all clients call the leader."""
+    overwrites_first: bool
+    restarts: int
+    other_share: float
+    """The share of the free space that another program takes for a while, after the alarm."""
+    deletes_singly: bool
+
+
+def random_story(rng: Random) -> Story:
+    kinds = tuple(rng.choices(list(KINDS), k=rng.choice((1, 1, 2))))
+    is_costly = any(KINDS[kind].name_bytes + KINDS[kind].value_bytes < 200 for kind in kinds)
+    size = rng.randint(1_200 * KIB, 2 * MIB) if is_costly else int(MIB * 2 ** rng.uniform(1, 2.5))
+    shape = rng.choice(((1,),) * 5 + ((1, 1, 1), (9, 1, 1), (9, 1, 1), (1, 1.2, 0.7)))
+    slow_ms = rng.choice((0, 100, 400))
+    return Story(
+        kinds=kinds,
+        database_bytes=tuple(int(size * factor) for factor in shape),
+        holds_log=rng.random() < 0.5,
+        commit_ms=(0, slow_ms, rng.choice((0, slow_ms, slow_ms)))[: len(shape)],
+        writers=rng.randint(1, 6),
+        pause_ms=rng.choice((10, 20, 50)),
+        only_leader=rng.random() < 0.6,
+        overwrites_first=rng.random() < 0.15,
+        restarts=rng.choice((0, 0, 1, 2)),
+        other_share=rng.choice((0, 0, 0.4, 0.6, 0.9)),
+        deletes_singly=rng.random() < 0.3,
+    )
+
+
+class SpaceSimulation:
+    """The run of one seed."""
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        story: Story | None = None,
+        on_trace: Callable[[str], None] | None = None,
+    ) -> None:
+        """`story` overrides the seed's choice."""
+        self.world = world = World(seed, on_trace)
+        self.story = story = story or random_story(Random(seed))
+        self.cluster = cluster = Cluster(
+            world,
+            CONFIG,
+            len(story.database_bytes),
+            segment_bytes=SEGMENT,
+            conditions=Conditions(lmdb=True),
+        )
+        for machine, size in zip(cluster.machines, story.database_bytes, strict=True):
+            machine.has_sync_spikes = False
+            machine.limit_disk(size + 2 * SEGMENT * story.holds_log, holds_log=story.holds_log)
+        self._promises = SpacePromises(cluster)
+        self._clients = Filling(cluster, self._promises, only_leader=story.only_leader)
+        self._patience_ns = RECOVERY_NS + SLOW_COMMITS * max(story.commit_ms) * NS_PER_MS
+        self._lock_leases: list[int] = []
+
+    def run(self) -> None:
+        """Raises Violation."""
+        self.world.trace(str(self.story))
+        with closing(self.cluster):
+            try:
+                self._run()
+            except Violation as violation:
+                raise Violation(f"{violation}\n{self.story}") from violation
+
+    def _run(self) -> None:
+        story, clients = self.story, self._clients
+        self.cluster.start()
+        spawn(self._promises.watch())
+        self._phase("taking locks", self._take_locks())
+        for machine, commit_ms in zip(self.cluster.machines, story.commit_ms, strict=True):
+            machine.commit_ns = commit_ms * NS_PER_MS
+        spawn(self._restart())
+        if story.overwrites_first:
+            self._phase("overwriting", clients.overwrite(min(story.database_bytes)))
+        self._fill()
+        if story.other_share:
+            self._take_free_space(story.other_share)
+            self._fill()
+        self._phase("releasing locks", self._release_locks())
+        if story.deletes_singly:
+            self._phase("deleting one by one", *(clients.delete_singly(150) for _ in range(4)))
+        self._take_free_space(0)
+        self._await_expiries()
+        self._phase("deleting in parts", clients.delete_in_parts())
+        if not self.world.run_until(self._has_recovered, self._patience_ns):
+            raise Violation(f"the alarm stays in an empty store: {self._promises.describe()}")
+        self._promises.expect_space()
+        more_bytes = 2 * SEGMENT if story.holds_log else SEGMENT // 4
+        self._phase("writing two more log files", clients.overwrite(more_bytes))
+
+    def _phase(self, name: str, *processes: Process) -> None:
+        self.world.trace(f"{name}: {self._promises.describe()}")
+        running = list(processes)
+
+        def run(process: Process) -> Process:
+            yield from process
+            running.remove(process)
+
+        for process in processes:
+            spawn(run(process))
+        if not self.world.run_until(lambda: not running, PHASE_NS):
+            raise Violation(f"no end of {name}: {self._promises.describe()}")
+
+    def _take_locks(self) -> Process:
+        """Also leave some deleted keys, as any store has."""
+        clients, first = self._clients, self.cluster.machines[0]
+        for name in LOCKS:
+            lease = 0 if name == LOCKS[-1] else (yield from clients.grant(LOCK_TTL_S))
+            self._lock_leases.append(lease)
+            yield from clients.put(rpc.PutRequest(key=name, lease=lease))
+        yield from clients.put(*(rpc.PutRequest(key=b"job/%d" % n) for n in range(120)))
+        yield from clients.delete(b"job/", b"job0")
+        if (leader := self.cluster.leader) and leader is not first:
+            request = rpc.MoveLeaderRequest(targetID=first.node.members.local)
+            yield clients.at(leader).ask("Maintenance/MoveLeader", request)
+        yield clients.sleep(NS_PER_S)
+
+    def _release_locks(self) -> Process:
+        """A program can always give up its lock."""
+        revocation = rpc.LeaseRevokeRequest(ID=self._lock_leases[0])
+        calls = [("KV/DeleteRange", rpc.DeleteRangeRequest(key=name)) for name in LOCKS[1:]]
+        for name, request in (*reversed(calls), ("Lease/LeaseRevoke", revocation)):
+            released = yield from self._clients.ask(name, request)
+            if released.text == TOO_LARGE:
+                raise Violation(f"a lock cannot be released: {released}")
+
+    def _fill(self) -> None:
+        self._phase("filling", *(self._write() for _ in range(self.story.writers)))
+
+    def _write(self) -> Steps[None]:
+        """Write until that is refused for longer than the alarm needs to end."""
+        story, clients = self.story, self._clients
+        third = sorted(story.database_bytes)[len(story.database_bytes) // 2] // 3
+        for pause_ns in (5 * NS_PER_S, 0):
+            is_taken = True
+            while is_taken:
+                is_late = any(each.backend.size > third for each in self.cluster.up)
+                is_taken = yield from clients.write(KINDS[story.kinds[-1 if is_late else 0]])
+                yield clients.sleep(story.writers * story.pause_ms * NS_PER_MS)
+            yield clients.sleep(pause_ns)
+
+    def _restart(self) -> Process:
+        world = self.world
+        for _ in range(self.story.restarts):
+            yield self._clients.sleep(int(NS_PER_S * 20 ** world.rng.uniform(-1, 1)))
+            world.rng.choice(self.cluster.machines).crash(power=world.chance(0.5))
+
+    def _take_free_space(self, share: float) -> None:
+        """Let another program have this share of the free space of the smaller disks."""
+        for machine in self.cluster.machines:
+            volume = machine.disk.volume
+            assert volume is not None
+            volume.other_bytes = 0
+            volume.other_bytes = int(share * machine.disk.free_bytes())
+            self.world.trace(f"{machine}: other files take {volume.other_bytes // KIB} KiB")
+
+    def _await_expiries(self) -> None:
+        """Leases expire on time. A new leader gives them their whole TTL again."""
+        world, cluster = self.world, self.cluster
+        since_ns, term = max(self._clients.granted_ns, world.now_ns - TTL_S * NS_PER_S), 0
+        while True:
+            leader = cluster.leader
+            if leader and leader.node.state.term != term:
+                since_ns, term = world.now_ns if term else since_ns, leader.node.state.term
+            if leader and leader.node.state.published:
+                lessor = leader.node.stores.lessor
+                if len(lessor) == sum(lease in lessor for lease in self._lock_leases):
+                    return
+            if world.now_ns > since_ns + TTL_S * NS_PER_S + self._patience_ns:
+                raise Violation(f"leases do not expire: {self._promises.describe()}")
+            world.run_for(NS_PER_S // 4)
+
+    def _has_recovered(self) -> bool:
+        leader = self.cluster.leader
+        if leader is None or leader.node.state.is_catching_up:
+            return False
+        return not leader.node.stores.alarms.no_space
