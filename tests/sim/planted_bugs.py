@@ -18,7 +18,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from . import witness_bugs
+from . import space_bugs, witness_bugs
 
 SOURCE = Path(__file__).parents[2] / "src" / "corum"
 MEMBERS = 5
@@ -86,7 +86,7 @@ BUGS: dict[str, dict[str, str]] = {
     },
 }
 """By name: the texts of the source, and what replaces each. A text occurs exactly once."""
-BUGS |= witness_bugs.FOR_SEEDS
+BUGS |= witness_bugs.FOR_SEEDS | space_bugs.FOR_SEEDS
 BUGS |= {name: texts for name, (_, texts) in witness_bugs.FOR_TESTS.items()}
 
 
@@ -146,6 +146,12 @@ def fails_its_test(name: str, source: Path) -> bool:
     return True
 
 
+def kind_of_run(name: str) -> str:
+    if name in space_bugs.FOR_SEEDS:
+        return "--space"
+    return "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
+
+
 def is_caught(name: str, seeds: int) -> bool:
     with tempfile.TemporaryDirectory() as folder:
         source = copy_of_source(folder)
@@ -154,7 +160,7 @@ def is_caught(name: str, seeds: int) -> bool:
             path.write_text(path.read_text().replace(text, replacement))
         if name in witness_bugs.FOR_TESTS:
             return fails_its_test(name, source)
-        kind = "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
+        kind = kind_of_run(name)
         seed, error = simulate(source, kind, f"1-{seeds}")
     if not seed:
         print(f"MISSED in {seeds} seeds: {name}", flush=True)

@@ -159,8 +159,8 @@ class _Requests:
     def position(self) -> object:
         return self._skipped.position(self._state.backend_position[0])
 
-    def spare_bytes(self) -> int:
-        return self._node.disk_poll.own_report()
+    def spare_bytes(self, size_header: str) -> int:
+        return self._node.disk_poll.answer(size_header)
 
     def health(self, applied: int) -> str:
         return self._damage.health(applied)

@@ -18,7 +18,7 @@ from corum.peer.local import ClusterRequests, PrimaryLeases
 from corum.server.core.ports import Clock
 from corum.server.leases.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
 from corum.server.upkeep.damage import APPLIED_HEADER, HEALTH_PATH
-from corum.server.upkeep.disk_poll import SPARE_PATH
+from corum.server.upkeep.disk_poll import SIZE_HEADER, SPARE_PATH
 from corum.server.writes.skipped_entries import POSITION_PATH
 
 if TYPE_CHECKING:
@@ -73,7 +73,8 @@ class Endpoints:
             health = self._requests.health(int(digits) if digits.isdecimal() else 0)
             answer(call, 200, _dumps(health), JSON)
         elif path == SPARE_PATH and verb == "GET":
-            answer(call, 200, _dumps(self._requests.spare_bytes()), JSON)
+            spare_bytes = self._requests.spare_bytes(headers.get(SIZE_HEADER, ""))
+            answer(call, 200, _dumps(spare_bytes), JSON)
         elif path == "/members":
             answer(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):

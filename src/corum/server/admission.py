@@ -15,7 +15,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
-from corum.common.values import LeaseId, value
+from corum.common.values import value
 from corum.pb import rpc
 from corum.pb.codec.requests import Delete, Plan, Put
 from corum.server.auth.authenticator import Auth, EarlyToken
@@ -184,8 +184,6 @@ class Admission:
             raise
         if policy.cost_bytes:
             self._space.admit(policy.cost_bytes)
-        if isinstance(request, rpc.LeaseRevokeRequest):
-            self._deletions.admit_revocation(LeaseId(request.ID))
         return user
 
     def _denial(self, error: errors.EtcdError) -> errors.EtcdError:

@@ -123,7 +123,7 @@ class Driver:
         """STORAGE_APPENDs queued for the next write; see `backlogged`."""
         self._applying: deque[Message] = deque()
         """STORAGE_APPLYs whose entries are not all applied yet, oldest first."""
-        self._unapplied_bytes = 0
+        self.unapplied_bytes = 0
         self._outgoing: list[Message] = []
         """Messages that the next `_flush` sends."""
         self._token = 0
@@ -151,7 +151,7 @@ class Driver:
     def backlogged(self) -> bool:
         """Whether too many entries wait to be written or applied to accept more."""
         writes = len(self._waiting) + len(self._in_flight)
-        return writes >= BACKLOG_MAX or self._unapplied_bytes >= UNAPPLIED_BYTES_MAX
+        return writes >= BACKLOG_MAX or self.unapplied_bytes >= UNAPPLIED_BYTES_MAX
 
     @property
     def wants_turn(self) -> bool:
@@ -316,7 +316,7 @@ class Driver:
                 self._deliver(message)
             else:
                 self._applying.append(message)
-                self._unapplied_bytes += _size_of(message)
+                self.unapplied_bytes += _size_of(message)
         for state in ready.read_states:
             self._read_confirmed(state.context, state.index)
 
@@ -326,13 +326,13 @@ class Driver:
         applying = self._applying
         while applying and applying[0].entries[-1].index <= self._state.applied_index:
             message = applying.popleft()
-            self._unapplied_bytes -= _size_of(message)
+            self.unapplied_bytes -= _size_of(message)
             self._deliver(message)
 
     def abandon(self, error: errors.EtcdError) -> None:
         """Drop the entries that wait to be applied. An unfinished one's caller gets `error`."""
         self._applying.clear()
-        self._unapplied_bytes = 0
+        self.unapplied_bytes = 0
         self._committed.abandon(error)
 
     def _append(self, message: Message) -> None:

@@ -142,14 +142,10 @@ class Node:
     def _make_disk_parts(self) -> None:
         """Create the parts that write the log and the backend."""
         context, stores, cluster = self.context, self.stores, self.cluster
-        self.disk = DiskSpace(context, self.leadership, self.alarm_requests)
+        self.disk = DiskSpace(context, self.leadership)
         self.commits = commits = Commits(context, self.space.free_bytes, self.disk.commit_ended)
         self.maintenance = Maintenance(
             context, stores, self.space, commits, self.proposals, self.applier
-        )
-        defragmentation = self.maintenance.defragmentation
-        self.disk_poll = DiskPoll(
-            context, stores.kv, stores.alarms, self.space, self.disk, defragmentation
         )
         self.installation = Installation(
             context, stores, self.auth, self.v2, commits, self.maintenance, cluster.versions
@@ -162,6 +158,8 @@ class Node:
             self.leadership,
             self.reads.confirmed,
         )
+        defragmentation = self.maintenance.defragmentation
+        self.disk_poll = DiskPoll(context, stores, self.space, self.disk, defragmentation, driver)
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)
         self.damage = Damage(context, cluster.handover)

@@ -2,7 +2,7 @@
 (tests/README.md).
 
 `environment` runs the members, `workloads` holds clients and faults, and `checkers` verifies the
-results. `simulation` (one member), `cluster_simulation`, `pair_simulation` (uneven machines) and
-`witness_simulation` combine the three into a run that one seed determines: `python -m corum.sim
---seed 7`. `playground` is the interface for users' tests.
+results. `simulation` (one member), `cluster_simulation`, `pair_simulation` (uneven machines),
+`witness_simulation` and `space_simulation` (small disks) combine the three into a run that one seed
+determines: `python -m corum.sim --seed 7`. `playground` is the interface for users' tests.
 """

@@ -27,11 +27,16 @@ from corum.wal.segments import SEGMENT_BYTES
 
 SCALE: Final = 64
 SEGMENT: Final = SEGMENT_BYTES // SCALE
+SHARED_BYTES_MIN: Final = SEGMENT + 5 * MIB // 4
+"""With less, a store that ignores the log's claim has no space for its reserve. The manual gives
+that limit for volumes below 256 MiB."""
 PHASE_NS: Final = 600 * NS_PER_S
 RECOVERY_NS: Final = 10 * NS_PER_S
 """The time in which an expiry or the end of the alarm takes effect, on quick disks."""
 SLOW_COMMITS: Final = 100
 """A slow disk adds the time of this many commits."""
+OTHER_FILES_NS: Final = 20 * NS_PER_S
+"""Another program can stop the cluster, so its files are removed after this time at the latest."""
 LOCK_TTL_S: Final = 3_600
 LOCKS: Final = (b"lock/revoked", b"lock/deleted", b"lock/without a lease")
 
@@ -87,13 +92,17 @@ class Story:
 def random_story(rng: Random) -> Story:
     kinds = tuple(rng.choices(list(KINDS), k=rng.choice((1, 1, 2))))
     is_costly = any(KINDS[kind].name_bytes + KINDS[kind].value_bytes < 200 for kind in kinds)
-    size = rng.randint(1_200 * KIB, 2 * MIB) if is_costly else int(MIB * 2 ** rng.uniform(1, 2.5))
     shape = rng.choice(((1,),) * 5 + ((1, 1, 1), (9, 1, 1), (9, 1, 1), (1, 1.2, 0.7)))
+    # Each key and each member costs time, so those runs get smaller disks.
+    size = rng.randint(1_200 * KIB, (2 if is_costly else 4 if len(shape) > 1 else 6) * MIB)
+    holds_log = rng.random() < (0.2 if is_costly else 0.6)
+    if holds_log:
+        size = max(size, SHARED_BYTES_MIN)
     slow_ms = rng.choice((0, 100, 400))
     return Story(
         kinds=kinds,
         database_bytes=tuple(int(size * factor) for factor in shape),
-        holds_log=rng.random() < 0.5,
+        holds_log=holds_log,
         commit_ms=(0, slow_ms, rng.choice((0, slow_ms, slow_ms)))[: len(shape)],
         writers=rng.randint(1, 6),
         pause_ms=rng.choice((10, 20, 50)),
@@ -155,6 +164,7 @@ class SpaceSimulation:
         self._fill()
         if story.other_share:
             self._take_free_space(story.other_share)
+            self.world.after(OTHER_FILES_NS, lambda: self._take_free_space(0))
             self._fill()
         self._phase("releasing locks", self._release_locks())
         if story.deletes_singly:
@@ -226,11 +236,10 @@ class SpaceSimulation:
             world.rng.choice(self.cluster.machines).crash(power=world.chance(0.5))
 
     def _take_free_space(self, share: float) -> None:
-        """Let another program have this share of the free space of the smaller disks."""
+        """Let another program have this share of the free space."""
         for machine in self.cluster.machines:
             volume = machine.disk.volume
             assert volume is not None
-            volume.other_bytes = 0
             volume.other_bytes = int(share * machine.disk.free_bytes())
             self.world.trace(f"{machine}: other files take {volume.other_bytes // KIB} KiB")
 

@@ -37,7 +37,7 @@ def test_a_member_with_a_full_disk_says_so_and_leaves_the_cluster_to_the_others(
             member.log.full = error
         else:
             node.disk.commit_ended(error and BackendFull(error))
-        member.turn()
+        member.turn(1_000 if is_alone else 0)  # the next round of reports raises the alarm
         return [line for line in member.lines if line in (full, freed)]
 
     raises_alarm = is_alone and disk == "backend"

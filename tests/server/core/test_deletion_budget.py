@@ -23,19 +23,19 @@ from support.lone_member import Member
 
 KEYS, FITTING, TTL_S = 2_000, 600, 20
 LARGE, SMALL = 1, 2
-"""Leases. The small one has the first 100 keys."""
+"""Leases. The small one has the first 100 keys, and the large one the others."""
 
 
 class Filled(Member):
     """A member whose disk has space to delete `FITTING` of its `KEYS`."""
 
-    def __init__(self, keys: int = KEYS, **options: Any) -> None:
+    def __init__(self, keys: int = KEYS, *, is_leased: bool = False, **options: Any) -> None:
         self.reading = DiskReading(GIB)
         super().__init__(measure_disk=lambda: self.reading, **options)
         for lease in (LARGE, SMALL):
             self.ask(LEASE + "LeaseGrant", ID=lease, TTL=TTL_S)
         for first in range(0, keys, 100):
-            lease = LARGE if first else SMALL
+            lease = (LARGE if first else SMALL) if is_leased else 0
             puts = [op(put(f"{first + n:05}", lease=lease)) for n in range(100)]
             self.ask(KV + "Txn", success=puts)
         run_for(self, 2_000)
@@ -65,7 +65,6 @@ def test_a_deletion_that_cannot_fit_is_refused_in_every_form() -> None:
     halves = [op(delete("00000", "00400")), op(delete("00400", "00800"))]
     assert member.delete(0, KEYS) == TOO_LARGE
     assert member.ask(KV + "Txn", success=[op(rpc.TxnRequest(success=halves))]) == TOO_LARGE
-    assert member.ask(LEASE + "LeaseRevoke", ID=LARGE) == TOO_LARGE
     assert member.node.state.applied_index == logged
     assert member.ask(KV + "Txn", success=halves[:1], failure=halves[1:]).succeeded
 
@@ -91,10 +90,9 @@ def test_parts_that_arrive_together_add_up() -> None:
 def test_scattered_deletions_count_a_page_each_until_the_disks_can_know() -> None:
     """After a defragmentation, each of them splits a full page of the index."""
     member = Filled()
-    member.delete(0, 200)
     member.backend.index_sizes = IndexSizes(current_bytes=GIB)
     scattered = [op(delete(f"{at:05}")) for at in range(200, KEYS, 10)]
-    for each in scattered[:FEW_KEYS]:
+    for each in scattered[:-5]:
         member.ask(KV + "Txn", success=[each])
         member.turn(1)
     assert member.ask(KV + "Txn", success=scattered[-5:]) == TOO_LARGE
@@ -116,15 +114,41 @@ def test_a_few_keys_can_be_deleted_after_each_compaction() -> None:
         member.compact()
 
 
-def test_a_lease_expires_on_time_without_space_for_its_keys() -> None:
+def test_a_lock_is_released_without_space_although_other_keys_were_deleted_before() -> None:
     member = Filled()
+    for at in range(2 * FEW_KEYS):
+        assert member.delete(at, at + 1) == 1
+    member.resize(0)
+    assert member.ask(KV + "DeleteRange", key=b"01000").deleted == 1
+
+
+def test_keys_that_are_deleted_one_by_one_do_not_fill_the_disk() -> None:
+    member = Filled()
+    member.resize(0)
+    for at in range(3 * FEW_KEYS):
+        member.ask(KV + "DeleteRange", key=b"%05d" % at)
+        member.turn(10)
+    assert member.keys == KEYS - FEW_KEYS
+
+
+def test_the_end_of_a_leased_key_is_never_refused() -> None:
+    member = Filled(is_leased=True)
+    member.resize(0)
+    for at in range(2 * FEW_KEYS):
+        assert member.ask(KV + "Txn", success=[op(delete(f"{at:05}"))]).succeeded
+    assert not isinstance(member.ask(LEASE + "LeaseRevoke", ID=LARGE), str)
+    assert member.keys == 0
+
+
+def test_a_lease_expires_on_time_without_space_for_its_keys() -> None:
+    member = Filled(is_leased=True)
     member.resize(0)
     run_for(member, TTL_S * 1_000 - 3_000)
     assert member.keys == 0
 
 
 def test_deletions_and_expiry_may_use_the_reserve_of_the_log() -> None:
-    member = Filled()
+    member = Filled(is_leased=True)
     member.resize(GIB, log_left_bytes=2 * MIB)
     assert member.ask(KV + "Put", key=b"k") == errors.NO_SPACE.text
     assert member.delete(0, 500) == 500

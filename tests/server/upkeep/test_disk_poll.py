@@ -137,14 +137,19 @@ def with_stalled_commit(puts: int) -> Any:
     return member
 
 
-def test_entries_that_wait_already_count_against_the_spare_space() -> None:
+def test_a_member_that_is_behind_reports_the_space_that_it_will_have() -> None:
+    answer = with_stalled_commit(0).node.disk_poll.answer
+    level = answer("0 0 0")
+    assert answer(f"{MIB} {3 * MIB} {MIB}") == pytest.approx(level - 4 * MIB, abs=MIB // 8)
+
+
+@pytest.mark.parametrize("header", ["", "1 2", "-1 -1 -1", "a b c", "1 2 " + "9" * 5_000])
+def test_without_the_askers_size_entries_that_wait_count_against_the_spare_space(
+    header: str,
+) -> None:
     few, many = with_stalled_commit(1_000), with_stalled_commit(3_000)
     assert few.node.stores.kv.keys_total == many.node.stores.kv.keys_total
-    promised = many.node.disk_poll.own_report()
-    assert promised < few.node.disk_poll.own_report() - 2_000 * 100
-    many.turn()
-    assert many.node.stores.kv.keys_total == 3_000
-    assert many.node.state.waiting_bytes == 0
+    assert many.node.disk_poll.answer(header) < few.node.disk_poll.answer(header) - 2_000 * 20
 
 
 def test_on_a_small_disk_entries_wait_until_the_index_is_committed() -> None:

@@ -3,8 +3,8 @@
 A deletion writes tombstones, and only a compaction frees anything. A committed deletion that does
 not fit would block that compaction until someone enlarges the disks.
 
-Only clients' requests are checked. A lease expires on time whatever that writes, because programs
-rely on its end for their locks.
+Only deletions by name are checked. A lease ends whatever that writes, because programs rely on its
+end for their locks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import Final
 
 from corum import errors
 from corum.backend import BackendCorrupt
-from corum.common.values import LeaseId
 from corum.mvcc.counts import Uncounted
 from corum.mvcc.cursor import bounds
 from corum.pb.codec.requests import Delete, Plan, Step
@@ -22,7 +21,7 @@ from corum.server.core.callers import Postponed
 from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
-from corum.server.space.deletions import Deletion, Earlier, is_admitted, key_bytes
+from corum.server.space.deletions import Deletion, Earlier, Excess, excess_of, fits, key_bytes
 
 TOO_LARGE: Final = (
     f"{errors.NO_SPACE.text}: the disks have no space for this deletion; "
@@ -58,8 +57,8 @@ class DeletionBudget:
         self._backend = context.backend
         self._out = context.out
         self._store = stores.kv
-        self._lessor = stores.lessor
         self._proposals = proposals
+        self._excess: Excess | None = None
         self._under_way = _Tally()
         """The keys of admitted deletions that may not be applied yet."""
         self._places = _Tally()
@@ -81,13 +80,6 @@ class DeletionBudget:
             raise errors.EtcdError(self._out.damage_code, errors.DAMAGED_TEXT) from None
         self._take(deletion)
 
-    def admit_revocation(self, lease: LeaseId) -> None:
-        """Raise EtcdError if the deletion of the lease's keys does not fit."""
-        if self.is_limited and lease in self._lessor:
-            keys = self._lessor.attached(lease)
-            per_key = key_bytes(self._backend.index_sizes, next(iter(keys), b""))
-            self._take(Deletion(len(keys), len(keys) * per_key, len(keys)))
-
     def _measure(self, step: Step) -> Deletion:
         """Of a transaction, the larger branch counts."""
         if isinstance(step, Plan):
@@ -97,6 +89,8 @@ class DeletionBudget:
             return Deletion()
         index = self._backend.index_sizes
         if not step.range_end:
+            if self._store.reads.describe(step.key).lease:  # its lease would end at the same cost
+                return Deletion()
             return Deletion(1, key_bytes(index, step.key), 1)
         reads, (start, end) = self._store.reads, bounds(step.key, step.range_end)
         keys = reads.count(start, end, 0, reads.thresholds.inline_keys_max)
@@ -120,14 +114,15 @@ class DeletionBudget:
         self._places.forget(self._state.now_ns)
         store, majority = self._store, self._state.limits.majority
         dead_keys, under_way = store.reads.dead, self._under_way.total
-        earlier = Earlier(
-            unreported_keys=dead_keys - majority.dead_keys + under_way,
-            recent_places=self._places.total,
-            uncompacted_keys=min(dead_keys, store.revision - store.compacted) + under_way,
-        )
-        index = self._backend.index_sizes
-        if not is_admitted(deletion, earlier, majority.budget_bytes, store.keys_total, index):
-            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
+        earlier = Earlier(dead_keys - majority.dead_keys + under_way, self._places.total)
+        if fits(
+            deletion, earlier, majority.budget_bytes, store.keys_total, self._backend.index_sizes
+        ):
+            self._excess = None
+        else:
+            self._excess = excess = excess_of(self._excess, dead_keys, store.compacted)
+            if not excess.permits(dead_keys + under_way + deletion.keys):
+                raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
         deadline_ns = self._state.now_ns + self._proposals.timeout_ns
         self._under_way.add(deletion.keys, deadline_ns)
         self._places.add(deletion.places, deadline_ns)

@@ -48,7 +48,6 @@ class NodeState:
         "role",
         "stopping",
         "timings",
-        "waiting_bytes",
     )
 
     def __init__(self, raft: RawNode, snapshot: Snapshot, backend: Backend) -> None:
@@ -96,10 +95,8 @@ class NodeState:
         """`lease_entries` is complete up to this entry. It is ahead while entries wait."""
         self.lease_entries: dict[int, int] = {}
         """The last waiting entry that grants, checkpoints or revokes each lease."""
-        self.waiting_bytes = 0
-        """An estimate of what the waiting entries will add to the database."""
-        self._previewed: deque[tuple[int, list[int], int]] = deque()
-        """The index, leases and bytes of each waiting entry, oldest first."""
+        self._previewed: deque[tuple[int, list[int]]] = deque()
+        """The index and leases of each waiting entry, oldest first."""
 
     @property
     def committed(self) -> int:
@@ -155,8 +152,7 @@ class NodeState:
         if self.replaying and index >= self.first_commit:
             self.replaying = False
         while self._previewed and self._previewed[0][0] <= index:
-            at, leases, cost_bytes = self._previewed.popleft()
-            self.waiting_bytes -= cost_bytes
+            at, leases = self._previewed.popleft()
             for lease in leases:
                 if self.lease_entries.get(lease) == at:
                     del self.lease_entries[lease]
@@ -165,12 +161,11 @@ class NodeState:
         """Record that the backend has all writes of an entry that is not finished yet."""
         self.consistent_index, self.consistent_term = index, term
 
-    def preview(self, index: int, leases: list[int], cost_bytes: int) -> None:
+    def preview(self, index: int, leases: list[int]) -> None:
         """Record a waiting entry, which grants, checkpoints or revokes these leases."""
         for lease in leases:
             self.lease_entries[lease] = index
-        self.waiting_bytes += cost_bytes
-        self._previewed.append((index, leases, cost_bytes))
+        self._previewed.append((index, leases))
 
     def restored(self, snapshot: Snapshot) -> None:
         """Reset the indexes and configuration to those of an installed snapshot."""

@@ -3,7 +3,9 @@
 The rules keep these invariants:
 
 - Deletions stay within the budget, so the compaction that frees their space has its reserve.
-- After a compaction, some deletion is always admitted.
+- `FEW_KEYS` more are admitted once the budget has ended, and again after each compaction. So a
+  program can release a lock, and an operator can always go on.
+- The end of a leased key is never refused, because `member` reserves for it.
 """
 
 from __future__ import annotations
@@ -36,8 +38,17 @@ class Earlier:
     """Those that the budget does not include."""
     recent_places: int
     """The places whose splits the disks may not have reported."""
-    uncompacted_keys: int
-    """Those that count against `FEW_KEYS`."""
+
+
+@value
+class Excess:
+    """The store's numbers at the first deletion that did not fit."""
+
+    dead_keys: int
+    compacted: int
+
+    def permits(self, dead_keys: int) -> bool:
+        return dead_keys - self.dead_keys <= FEW_KEYS
 
 
 def key_bytes(index: IndexSizes, sample: bytes = b"") -> int:
@@ -50,14 +61,17 @@ def key_bytes(index: IndexSizes, sample: bytes = b"") -> int:
     return KEY_BYTES + 2 * (in_tombstone + in_index)
 
 
-def is_admitted(
+def fits(
     deletion: Deletion, earlier: Earlier, budget_bytes: int, keys_total: int, index: IndexSizes
 ) -> bool:
-    if earlier.uncompacted_keys + deletion.keys <= FEW_KEYS:
-        return True
     cost = deletion.rows_bytes
     cost += min((earlier.recent_places + deletion.places) * PAGE_BYTES, index.current_bytes)
-    # The index of leased keys is not in the order of their names.
-    cost += min(deletion.keys * PAGE_BYTES, index.leased_bytes)
     per_key = key_bytes(index)
     return earlier.unreported_keys * per_key + min(cost, keys_total * per_key) <= budget_bytes
+
+
+def excess_of(before: Excess | None, dead_keys: int, compacted: int) -> Excess:
+    """Return the point from which deletions count against `FEW_KEYS`."""
+    if before is None or before.compacted != compacted:
+        return Excess(dead_keys, compacted)
+    return Excess(min(before.dead_keys, dead_keys), compacted)

@@ -2,7 +2,10 @@
 
 Deletions and compactions write before they free anything. The rules keep these invariants:
 
-- Writes take only the spare space, so the reserve is left when the alarm comes.
+- A member promises only what it has room for. Writes take only the spare space, which a member
+  that is behind reports as it will be once it has caught up.
+- What a member cannot refuse, it reserves: the end of every leased key.
+- The log's claim never lapses, so less free space never means more spare space.
 - No commit rewrites more than a quarter of the headroom, unless it is of the smallest size.
 """
 
@@ -29,8 +32,12 @@ HEADROOM_PARTS: Final = 4
 
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
+EXPIRY_PERCENT: Final = 150
+"""The end of a leased key adds this share of its row in the leases' index to the file."""
 GROWTH_PARTS: Final = 250
 """Without headroom, a compaction's commit may still rewrite this fraction of the file."""
+_DAMPING_BYTES: Final = MIB // 4
+"""The fixed pages of an almost empty file say nothing about its growth."""
 
 
 @value
@@ -73,12 +80,21 @@ class Usage:
     data_bytes: int
     uncommitted_bytes: int
     """The backend's estimate of what the applied entries will add to the file."""
-    waiting_bytes: int
-    """An estimate of what the entries that are not applied yet will add."""
     keys: int
     dead_keys: int
     """The deleted keys that no compaction has removed yet."""
     index: IndexSizes
+
+
+@value
+class StoreSize:
+    """What a member tells of its store when it asks another about its spare space."""
+
+    data_bytes: int = 0
+    """The committed data, which is equal on members that have committed the same entries."""
+    needed_bytes: int = 0
+    """The pages of that data, and the reserve that grows with it."""
+    uncommitted_bytes: int = 0
 
 
 @value
@@ -105,24 +121,42 @@ def must_purge_log(volumes: Volumes) -> bool:
 
 def reading_of(volumes: Volumes) -> DiskReading:
     database_bytes, segment_bytes = volumes.file_bytes + volumes.free_bytes, volumes.segment_bytes
-    if volumes.log_free_bytes < segment_bytes:
-        left_bytes = segment_bytes - volumes.log_offset
-        is_switching = left_bytes <= 0  # to a new segment
-        return DiskReading(database_bytes, 0, segment_bytes if is_switching else left_bytes)
     has_claim = volumes.is_shared and not volumes.has_old_segment  # which gives its space back
-    return DiskReading(database_bytes, segment_bytes if has_claim else 0)
+    claim_bytes = segment_bytes if has_claim else 0
+    if volumes.log_free_bytes >= segment_bytes:
+        return DiskReading(database_bytes, claim_bytes)
+    left_bytes = segment_bytes - volumes.log_offset
+    is_switching = left_bytes <= 0  # to a new segment
+    return DiskReading(database_bytes, claim_bytes, segment_bytes if is_switching else left_bytes)
 
 
-def own_limits(reading: DiskReading, usage: Usage, sizes: Sizes) -> OwnLimits:
-    headroom = _headroom_bytes(reading, usage)
-    reserve = deletion_reserve_bytes(usage, sizes) + _compaction_reserve_bytes(usage, sizes)
-    # On a nearly full disk, a follower acknowledges entries faster than it applies them.
-    # Their estimate is high and ignores compactions. In full, it would refuse writes that fit.
-    waiting = min(usage.waiting_bytes, sizes.under_way_bytes_max)
-    spare = headroom - reserve - _uncommitted_bytes(usage) - waiting
+def store_size(usage: Usage, sizes: Sizes, unapplied_bytes: int = 0) -> StoreSize:
+    """With `unapplied_bytes` of log entries, estimate the size once those are applied.
+
+    That is for a leader that does not tell its size. The estimate ignores compactions.
+    """
+    needed = usage.used_bytes + deletion_reserve_bytes(usage, sizes) + _expiry_reserve_bytes(usage)
+    later = unapplied_bytes * (needed + _DAMPING_BYTES) // (usage.data_bytes + _DAMPING_BYTES)
+    return StoreSize(usage.data_bytes, needed, _uncommitted_bytes(usage) + later)
+
+
+def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Sizes) -> OwnLimits:
+    """`newest` is the store that this member will have once it has caught up."""
+    growth = _growth_bytes(usage, newest)
+    # A smaller store may never need the log's next segment.
+    is_large = max(usage.file_bytes, usage.used_bytes + growth) > reading.log_claim_bytes
+    free = reading.database_bytes - usage.file_bytes
+    claimed = min(reading.log_claim_bytes, max(free, 0)) if is_large else 0
+    headroom = free - claimed + (0 if usage.is_pinned else usage.file_bytes - usage.used_bytes)
+    reserve = deletion_reserve_bytes(usage, sizes) + _expiry_reserve_bytes(usage)
+    reserve += HEADROOM_PARTS * rewrite_bytes(usage.file_bytes, 0, sizes)
+    spare = headroom - reserve - growth
     if reading.log_left_bytes is not None:
-        # A short log stops writes, but takes nothing from the budget of deletions.
-        spare = min(spare, max(reading.log_left_bytes - sizes.log_reserve_bytes, -1))
+        # A short log stops writes, but not deletions. Between two compactions, these may take
+        # their part of the reserve from a claim that cannot be met anyway.
+        borrowing = min(spare + claimed, -1 - usage.dead_keys * key_bytes(usage.index))
+        for_log = reading.log_left_bytes - sizes.log_reserve_bytes
+        spare = min(max(spare, borrowing), max(for_log, -1))
     needed = usage.used_bytes + reserve
     return OwnLimits(
         headroom_bytes=headroom,
@@ -147,21 +181,23 @@ def rewrite_bytes(file_bytes: int, headroom_bytes: int, sizes: Sizes) -> int:
     return min(wanted, sizes.rewrite_bytes_max)
 
 
-def _compaction_reserve_bytes(usage: Usage, sizes: Sizes) -> int:
-    return HEADROOM_PARTS * rewrite_bytes(usage.file_bytes, 0, sizes)
+def _expiry_reserve_bytes(usage: Usage) -> int:
+    return usage.index.leased_bytes * EXPIRY_PERCENT // 100
+
+
+def _growth_bytes(usage: Usage, newest: StoreSize) -> int:
+    """Return what this member has yet to commit. Of `newest`, that is the share that it lacks."""
+    lacking = newest.data_bytes - usage.data_bytes
+    to_newest = (
+        newest.needed_bytes * lacking // max(newest.data_bytes, 1) + newest.uncommitted_bytes
+    )
+    return max(_uncommitted_bytes(usage), to_newest)
 
 
 def _uncommitted_bytes(usage: Usage) -> int:
     """The backend's estimate is too low for deletions."""
     deleted = usage.dead_keys - usage.index.dead_keys
     return max(usage.uncommitted_bytes, deleted * key_bytes(usage.index))
-
-
-def _headroom_bytes(reading: DiskReading, usage: Usage) -> int:
-    taken = usage.file_bytes if usage.is_pinned else usage.used_bytes
-    if usage.file_bytes > reading.log_claim_bytes:  # a smaller store may never need that segment
-        taken += reading.log_claim_bytes
-    return reading.database_bytes - taken
 
 
 def _capacity_bytes(
@@ -171,6 +207,5 @@ def _capacity_bytes(
     # Only the reserve of a small store grows with its data.
     growing = deletion_reserve_bytes(usage, sizes) if left < sizes.deletion_bytes_max else 0
     taken = usage.used_bytes + growing
-    # The fixed pages of an almost empty file say nothing about its growth.
-    damping = MIB // 4
-    return usage.data_bytes + max(left, 0) * (usage.data_bytes + damping) // (taken + damping)
+    more = max(left, 0) * (usage.data_bytes + _DAMPING_BYTES) // (taken + _DAMPING_BYTES)
+    return usage.data_bytes + more

@@ -15,7 +15,7 @@ PAGE_BYTES: Final = 4 * KIB
 COMMIT_ROWS_MIN: Final = 128
 REWRITE_BYTES_MIN: Final = MIB // 8
 FEW_KEYS: Final = 100
-"""So many keys can always be deleted after a compaction, which permits the next compaction."""
+"""So many keys can be deleted beyond the budget, which permits the next compaction."""
 
 
 @value

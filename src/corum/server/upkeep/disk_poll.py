@@ -13,24 +13,30 @@ from functools import partial
 from typing import Final
 
 from corum.common.values import NS_PER_S
-from corum.mvcc.store import Store
 from corum.server.core.context import NodeContext
-from corum.server.core.space import Alarms, Space
+from corum.server.core.space import Space
+from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
+from corum.server.drive import Driver
 from corum.server.space.deletions import key_bytes
 from corum.server.space.majority import FULL, Report, majority_limits
 from corum.server.space.member import (
     DiskReading,
     OwnLimits,
+    StoreSize,
     Usage,
     deletion_reserve_bytes,
     own_limits,
+    store_size,
 )
 from corum.server.space.sizes import NEARLY_FULL_PERCENT, UNLIMITED
 from corum.server.upkeep.defragmentation import Defragmentation
 from corum.server.upkeep.disk_space import DiskSpace
 
 SPARE_PATH: Final = "/corum/spare"
+SIZE_HEADER: Final = "x-corum-store-size"
+"""The asker's `StoreSize`, as three numbers. Releases up to 0.8.0 neither send nor read it."""
+_DIGITS_MAX: Final = 18
 INTERVAL_NS: Final = NS_PER_S
 SILENCE_NS: Final = 5 * NS_PER_S
 """A member that does not answer counts this long as it last reported, for it may be restarting."""
@@ -62,11 +68,11 @@ class DiskPoll:
     def __init__(
         self,
         context: NodeContext,
-        store: Store,
-        alarms: Alarms,
+        stores: Stores,
         space: Space,
         disk: DiskSpace,
         defragmentation: Defragmentation,
+        driver: Driver,
     ) -> None:
         self._state = context.state
         self._limits = context.state.limits
@@ -75,11 +81,12 @@ class DiskPoll:
         self._sizes = context.config.space_sizes
         self._backend = context.backend
         self._local = context.members.local
-        self._store = store
-        self._alarms = alarms
+        self._store = stores.kv
+        self._alarms = stores.alarms
         self._space = space
         self._disk = disk
         self._defragmentation = defragmentation
+        self._driver = driver
         self._reading: DiskReading | None = None
         """With None, the disk counts as unlimited."""
         self._is_pinned = False
@@ -87,11 +94,15 @@ class DiskPoll:
         self._next_ns = self._next_bytes = self._round_bytes = 0
         self.task = Task(self._step, follows_entries=True)
 
-    def own_report(self) -> int:
+    def answer(self, size_header: str) -> int:
         """Return the answer for `SPARE_PATH`."""
+        newest = _parse_size(size_header)
+        return self._own_report(newest or self._size(counts_log=True))
+
+    def _own_report(self, newest: StoreSize | None = None) -> int:
         if self._disk.is_full:
             return FULL
-        return self._own_limits().spare_bytes if self._space.quota_bytes else UNLIMITED
+        return self._own_limits(newest).spare_bytes if self._space.quota_bytes else UNLIMITED
 
     def is_full(self, member: int) -> bool:
         return self._voters[member].spare_bytes == FULL
@@ -109,17 +120,21 @@ class DiskPoll:
             is_pinned=self._is_pinned,
             data_bytes=backend.data_bytes,
             uncommitted_bytes=backend.uncommitted_bytes(),
-            waiting_bytes=self._state.waiting_bytes,
             keys=self._store.keys_total,
             dead_keys=self._store.reads.dead,
             index=backend.index_sizes,
         )
 
-    def _own_limits(self) -> OwnLimits:
+    def _size(self, *, counts_log: bool) -> StoreSize:
+        unapplied_bytes = self._driver.unapplied_bytes if counts_log else 0
+        return store_size(self._usage(), self._sizes, unapplied_bytes)
+
+    def _own_limits(self, newest: StoreSize | None = None) -> OwnLimits:
         """Combine the last reading with the present state of the backend."""
         if self._reading is None:
             return OwnLimits()
-        return own_limits(self._reading, self._usage(), self._sizes)
+        newest = newest or self._size(counts_log=self.decides)
+        return own_limits(self._reading, self._usage(), newest, self._sizes)
 
     def _step(self, now_ns: int) -> None:
         written = self._space.written_bytes()
@@ -142,9 +157,12 @@ class DiskPoll:
         measure, peers = self._config.measure_disk, self._ports.peers
         if member != self._local:
             done = partial(self._answered, voter, included)
-            peers.post(member, SPARE_PATH, [], b"", self._config.election_ms, done, verb="GET")
+            size = self._size(counts_log=self.decides)
+            text = f"{size.data_bytes} {size.needed_bytes} {size.uncommitted_bytes}"
+            headers = [(SIZE_HEADER, text)]
+            peers.post(member, SPARE_PATH, headers, b"", self._config.election_ms, done, verb="GET")
         elif measure is None or self._defragmentation.has_copy:  # that space comes back
-            self._record(voter, included, self.own_report())
+            self._record(voter, included, self._own_report())
         else:
             self._ports.jobs.start(measure, partial(self._measured, voter, included))
 
@@ -153,7 +171,7 @@ class DiskPoll:
             self._reading = result if isinstance(result, DiskReading) else None
             self._is_pinned = self._backend.is_pinned
             self._store_own(self._own_limits())
-        self._record(voter, included, self.own_report())
+        self._record(voter, included, self._own_report())
 
     def _store_own(self, own: OwnLimits) -> None:
         limits, metrics = self._limits, self._ports.metrics.mvcc
@@ -199,3 +217,10 @@ class DiskPoll:
         self._disk.majority_reported()
         if majority.is_short and state.leader:
             self._space.check_disks(0)  # other members may admit writes without checking the disks
+
+
+def _parse_size(text: str) -> StoreSize | None:
+    words = text.split()[:3]  # a later release may add more
+    if len(words) < 3 or not all(word.isdecimal() and len(word) <= _DIGITS_MAX for word in words):
+        return None
+    return StoreSize(int(words[0]), int(words[1]), int(words[2]))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
-from corum.server.core.alarm_requests import AlarmRequests
 from corum.server.core.context import NodeContext
 from corum.server.core.tasks import Task
 
@@ -16,12 +15,9 @@ class DiskSpace:
     its log still has space, it serves on under NOSPACE instead, and keeps the changes in memory.
     """
 
-    def __init__(
-        self, context: NodeContext, leadership: Leadership, requests: AlarmRequests
-    ) -> None:
+    def __init__(self, context: NodeContext, leadership: Leadership) -> None:
         self._state = context.state
         self._leadership = leadership
-        self._requests = requests
         self._is_commit_stuck = False
         self._logger = context.ports.logger
         self._full_gauge = context.ports.metrics.disk.full
@@ -56,8 +52,6 @@ class DiskSpace:
         """Handle the end of a backend commit. Any error other than a full disk is fatal."""
         if isinstance(error, BackendFull):
             self._logger("error", "failed to commit to the backend", error=str(error))
-            if self._state.votes_alone:
-                self._requests.raise_no_space()
         elif error is not None:
             self._fatal("failed to commit to the backend", error)
             return

@@ -24,7 +24,7 @@ from corum.server.core.entries import UnknownRequest, decode
 from corum.server.core.proposals import Proposals, Waiter
 from corum.server.core.requests import Operations, Request, carry_out
 from corum.server.core.slowness import Slowness
-from corum.server.core.space import PUT_COST, Space, cost_of
+from corum.server.core.space import PUT_COST, Space
 from corum.server.core.timings import SERVE
 from corum.server.v2.store import V2
 from corum.server.writes.apply import Applier, InSteps
@@ -245,13 +245,12 @@ class CommittedEntries:
         self._oldest, self._done, self._began_ns = None, 0, now_ns
 
     def _preview(self, entries: list[Entry]) -> None:
-        """Note waiting entries' sizes and leases. Other leases may be renewed meanwhile."""
+        """Note waiting entries' leases. Other leases may be renewed meanwhile."""
         for entry in entries:
             if entry.type == EntryType.NORMAL and entry.data:
                 with suppress(UnknownRequest):  # applying it will report that
                     _, operation, request = decode(entry)
-                    leases = _leases_of(operation, request)
-                    self._state.preview(entry.index, leases, cost_of(operation, request))
+                    self._state.preview(entry.index, _leases_of(operation, request))
         self._state.previewed_index = entries[-1].index
 
 
