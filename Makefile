@@ -132,11 +132,12 @@ compat: dev native $(GO_PROGRAMS) $(EARLIER_ETCDS) $(COLLECTOR) $(BUILT_RELEASES
 aged-clusters: dev native .build/.go $(EARLIER_ETCDS) ## move clusters of Go's etcd with a past to corum and back; SEEDS=0-49
 	@AGED_SEEDS=$(or $(SEEDS),0-49) $(BIN)/python -m pytest --long --require-tools -n $$((2 * $(JOBS))) tests/moving/test_past.py
 
-sim: native ## the simulator with one member, with three, on uneven machines, and with a witness; SEEDS=1-1000
+sim: native ## the simulator with one member, with three, on uneven machines, with a witness, and on small disks; SEEDS=1-1000
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(JOBS)
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(JOBS) --members 3
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-108) --jobs $(JOBS) --pairs
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(JOBS) --witness
+	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(JOBS) --space
 
 planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
 	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs

@@ -3,7 +3,7 @@
     python -m sim.planted_bugs [--seeds 200] [PART OF A NAME ...]
 
 Seeds run in order from 1. A catch counts only if a checker reports it, and the same seed passes
-without the bug. A few of `witness_bugs` name a scenario instead, which must fail.
+without the bug. Those in `FOR_TESTS` name a scenario instead, which must fail.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from . import space_bugs, witness_bugs
 
 SOURCE = Path(__file__).parents[2] / "src" / "corum"
 MEMBERS = 5
+FOR_TESTS = witness_bugs.FOR_TESTS | space_bugs.FOR_TESTS
 
 BUGS: dict[str, dict[str, str]] = {
     "read rounds are identified by the asker's context": {
@@ -86,8 +87,8 @@ BUGS: dict[str, dict[str, str]] = {
     },
 }
 """By name: the texts of the source, and what replaces each. A text occurs exactly once."""
-BUGS |= witness_bugs.FOR_SEEDS | space_bugs.FOR_SEEDS
-BUGS |= {name: texts for name, (_, texts) in witness_bugs.FOR_TESTS.items()}
+BUGS |= witness_bugs.FOR_SEEDS
+BUGS |= {name: texts for name, (_, texts) in FOR_TESTS.items()}
 
 
 def file_with(text: str, source: Path = SOURCE) -> Path:
@@ -130,7 +131,7 @@ def passes_without_bugs(kind: str, seed: int) -> bool:
 
 
 def fails_its_test(name: str, source: Path) -> bool:
-    test = f"{Path(__file__).parents[1]}/{witness_bugs.FOR_TESTS[name][0]}"
+    test = f"{Path(__file__).parents[1]}/{FOR_TESTS[name][0]}"
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-qx", "--tb=short", "-p", "no:cacheprovider", test],
         env=os.environ | {"PYTHONPATH": str(source.parent)},
@@ -146,21 +147,15 @@ def fails_its_test(name: str, source: Path) -> bool:
     return True
 
 
-def kind_of_run(name: str) -> str:
-    if name in space_bugs.FOR_SEEDS:
-        return "--space"
-    return "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
-
-
 def is_caught(name: str, seeds: int) -> bool:
     with tempfile.TemporaryDirectory() as folder:
         source = copy_of_source(folder)
         for text, replacement in BUGS[name].items():
             path = file_with(text, source)
             path.write_text(path.read_text().replace(text, replacement))
-        if name in witness_bugs.FOR_TESTS:
+        if name in FOR_TESTS:
             return fails_its_test(name, source)
-        kind = kind_of_run(name)
+        kind = "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
         seed, error = simulate(source, kind, f"1-{seeds}")
     if not seed:
         print(f"MISSED in {seeds} seeds: {name}", flush=True)

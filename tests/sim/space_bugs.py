@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
-FOR_SEEDS: dict[str, dict[str, str]] = {
-    "space: nothing is reserved for leased keys": {
-        "return usage.index.leased_bytes * EXPIRY_PERCENT // 100": "return 0",
-    },
-    "space: a member that is behind reports its present spare space": {
-        "return max(_uncommitted_bytes(usage), to_newest)": "return _uncommitted_bytes(usage)",
-    },
-    "space: the log's claim lapses when it cannot be met": {
-        "claimed = min(reading.log_claim_bytes, max(free, 0)) if is_large else 0": (
-            "claimed = reading.log_claim_bytes * (is_large and free >= reading.log_claim_bytes)"
-        ),
-    },
-    "space: earlier deletions use up the keys that always pass": {
-        "return Excess(dead_keys, compacted)": "return Excess(0, compacted)",
-    },
+_STORY = "sim/test_space.py::test_a_full_disk_never_ends_a_cluster"
+
+FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
+    "space: nothing is reserved for leased keys": (
+        f"{_STORY}[expiry]",
+        {"return index.leased_bytes * TOMBSTONES_PERCENT // 100 + splits": "return 0"},
+    ),
+    "space: a member that is behind reports its present spare space": (
+        f"{_STORY}[slow_followers]",
+        {"+ deleting, share + newest.uncommitted_bytes)": "+ deleting, 0)"},
+    ),
+    "space: a member that is behind trusts the asker's compactions": (
+        f"{_STORY}[slow_followers]",
+        {"if is_passed or newest.total_bytes >= self._largest.total_bytes:": "if True:"},
+    ),
+    "space: the log's claim lapses when it cannot be met": (
+        f"{_STORY}[other_file_takes_the_claim]",
+        {
+            "claimed = min(reading.log_claim_bytes, max(free, 0)) if is_large else 0": (
+                "claimed = reading.log_claim_bytes * (is_large and free >= reading.log_claim_bytes)"
+            ),
+        },
+    ),
+    "space: no deletion passes beyond the budget": (
+        f"{_STORY}[locks_beside_another_file]",
+        {"is None:\n        return present": "is None:\n        return Excess(1 << 30, 0, 0, 0)"},
+    ),
 }
+"""By name: the run that must fail, and the texts to replace."""

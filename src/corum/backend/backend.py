@@ -186,6 +186,7 @@ class IndexSizes:
     current_bytes: int = 0
     leased_bytes: int = 0
     """The pages of the buckets with these names."""
+    leased_keys: int = 0
 
 
 class Backend(Protocol):

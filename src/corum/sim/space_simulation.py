@@ -21,7 +21,7 @@ from corum.server.space.sizes import REAL
 from corum.sim.checkers.space import SpacePromises
 from corum.sim.environment.cluster import Cluster, Conditions
 from corum.sim.environment.world import Violation, World
-from corum.sim.workloads.filling import TTL_S, Filling, Keys
+from corum.sim.workloads.filling import LONG_TTL_S, TTL_S, Filling, Habits, Keys
 from corum.sim.workloads.sessions import Process, Steps, spawn
 from corum.wal.segments import SEGMENT_BYTES
 
@@ -37,8 +37,8 @@ SLOW_COMMITS: Final = 100
 """A slow disk adds the time of this many commits."""
 OTHER_FILES_NS: Final = 20 * NS_PER_S
 """Another program can stop the cluster, so its files are removed after this time at the latest."""
-LOCK_TTL_S: Final = 3_600
-LOCKS: Final = (b"lock/revoked", b"lock/deleted", b"lock/without a lease")
+LOCKS: Final = (b"held/revoked", b"held/deleted", b"held/without a lease")
+PLAIN_HABITS: Final = Habits()
 
 KINDS: Final = {
     "small": Keys(53, 100),
@@ -47,6 +47,8 @@ KINDS: Final = {
     "large": Keys(53, 20_000),
     "leased": Keys(53, 100, is_leased=True),
     "leased long": Keys(400, 1, is_leased=True),
+    "leased in order": Keys(24, 1, is_leased=True, is_ordered=True),
+    "leased long in order": Keys(400, 1, is_leased=True, is_ordered=True),
 }
 CONFIG: Final = NodeConfig(
     tick_ns=250 * NS_PER_MS,
@@ -72,21 +74,20 @@ class Story:
     kinds: tuple[str, ...]
     """The kinds of keys. The second one begins when the disks are a third full."""
     database_bytes: tuple[int, ...]
-    """For each member, the space beyond two segments of the log."""
-    holds_log: bool
-    commit_ms: tuple[int, ...]
+    """For each member, the size of its disk, without two segments if that `holds_log`."""
+    holds_log: bool = False
+    commit_ms: tuple[int, ...] = (0,)
     """For each member, the time that a slow disk adds to a commit."""
-    writers: int
-    pause_ms: int
+    writers: int = 1
+    pause_ms: int = 10
     """The time between two writes. At the least, a real disk would get 150 MB or 150,000 keys a
     second."""
-    only_leader: bool
-    """Whether all clients call the leader."""
-    overwrites_first: bool
-    restarts: int
-    other_share: float
+    habits: Habits = PLAIN_HABITS
+    overwrites_first: bool = False
+    restarts: int = 0
+    other_share: float = 0
     """The share of the free space that another program takes for a while, after the alarm."""
-    deletes_singly: bool
+    deletes_singly: bool = False
 
 
 def random_story(rng: Random) -> Story:
@@ -106,7 +107,7 @@ def random_story(rng: Random) -> Story:
         commit_ms=(0, slow_ms, rng.choice((0, slow_ms, slow_ms)))[: len(shape)],
         writers=rng.randint(1, 6),
         pause_ms=rng.choice((10, 20, 50)),
-        only_leader=rng.random() < 0.6,
+        habits=Habits(rng.random() < 0.6, rng.choice((1, 8, 64)), rng.random() < 0.8),
         overwrites_first=rng.random() < 0.15,
         restarts=rng.choice((0, 0, 1, 2)),
         other_share=rng.choice((0, 0, 0.4, 0.6, 0.9)),
@@ -138,7 +139,7 @@ class SpaceSimulation:
             machine.has_sync_spikes = False
             machine.limit_disk(size + 2 * SEGMENT * story.holds_log, holds_log=story.holds_log)
         self._promises = SpacePromises(cluster)
-        self._clients = Filling(cluster, self._promises, only_leader=story.only_leader)
+        self._clients = Filling(cluster, self._promises, story.habits)
         self._patience_ns = RECOVERY_NS + SLOW_COMMITS * max(story.commit_ms) * NS_PER_MS
         self._lock_leases: list[int] = []
 
@@ -170,7 +171,8 @@ class SpaceSimulation:
         if story.deletes_singly:
             self._phase("deleting one by one", *(clients.delete_singly(150) for _ in range(4)))
         self._take_free_space(0)
-        self._await_expiries()
+        if story.habits.leases_expire:
+            self._await_expiries()
         self._phase("deleting in parts", clients.delete_in_parts())
         if not self.world.run_until(self._has_recovered, self._patience_ns):
             raise Violation(f"the alarm stays in an empty store: {self._promises.describe()}")
@@ -195,7 +197,7 @@ class SpaceSimulation:
         """Also leave some deleted keys, as any store has."""
         clients, first = self._clients, self.cluster.machines[0]
         for name in LOCKS:
-            lease = 0 if name == LOCKS[-1] else (yield from clients.grant(LOCK_TTL_S))
+            lease = 0 if name == LOCKS[-1] else (yield from clients.grant(LONG_TTL_S))
             self._lock_leases.append(lease)
             yield from clients.put(rpc.PutRequest(key=name, lease=lease))
         yield from clients.put(*(rpc.PutRequest(key=b"job/%d" % n) for n in range(120)))

@@ -108,10 +108,23 @@ def test_a_range_that_takes_several_turns_to_count_is_answered() -> None:
 def test_a_few_keys_can_be_deleted_after_each_compaction() -> None:
     member = Filled()
     member.resize(0)
-    for first in (0, FEW_KEYS):
+    for first in range(0, 4 * FEW_KEYS, FEW_KEYS):
         assert member.delete(first, first + FEW_KEYS) == FEW_KEYS
         assert member.delete(1_000, 1_000 + FEW_KEYS) == TOO_LARGE
         member.compact()
+
+
+def test_compactions_renew_the_few_keys_only_once_they_have_freed_space() -> None:
+    """A slow member would write all of those deletions before it has finished one compaction."""
+    member = Filled()
+    member.resize(0)
+    answers = []
+    for first in range(0, 3 * FEW_KEYS, FEW_KEYS):
+        answers.append(member.delete(first, first + FEW_KEYS))
+        member.ask(KV + "Compact", revision=member.node.stores.kv.revision)
+    assert answers == [FEW_KEYS, FEW_KEYS, TOO_LARGE]
+    run_for(member, 2_000)
+    assert member.delete(2 * FEW_KEYS, 3 * FEW_KEYS) == FEW_KEYS
 
 
 def test_a_lock_is_released_without_space_although_other_keys_were_deleted_before() -> None:

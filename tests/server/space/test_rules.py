@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from corum.backend.backend import IndexSizes
 from corum.common.values import GIB, MIB
 from corum.server.space.member import (
+    DiskReading,
     OwnLimits,
     StoreSize,
     Usage,
@@ -24,7 +25,8 @@ NOT_BEHIND = StoreSize()
 
 def store(file_bytes: int, free_percent: int = 0, leased_percent: int = 0, dead: int = 0) -> Usage:
     used = file_bytes * (100 - free_percent) // 100
-    index = IndexSizes(dead, 60, used // 3, used * leased_percent // 100)
+    leased = used * leased_percent // 100
+    index = IndexSizes(dead, 60, used // 3, leased, leased // 100)
     return Usage(file_bytes, used, False, used // 3, 0, used // 500, dead, index)
 
 
@@ -55,10 +57,12 @@ def test_deletions_borrow_only_their_reserve_from_a_claim_that_cannot_be_met() -
     assert budget_bytes(100_000) < 0
 
 
-@given(st.integers(SEGMENT_BYTES, 20 * GIB))
-def test_a_half_empty_disk_has_spare_space_even_for_only_leased_keys(file_bytes: int) -> None:
-    """Their index is at most a third of the file, because two other tables have each name."""
-    assert limits(store(file_bytes, leased_percent=33), file_bytes + SEGMENT_BYTES).spare_bytes > 0
+@given(st.integers(32 * MIB, 20 * GIB), st.integers(0, 33))
+def test_a_half_empty_disk_has_spare_space(file_bytes: int, leased_percent: int) -> None:
+    usage = store(file_bytes, leased_percent=leased_percent)
+    assert limits(usage, file_bytes + SEGMENT_BYTES).spare_bytes > 0
+    log_elsewhere = DiskReading(2 * file_bytes)
+    assert own_limits(log_elsewhere, usage, NOT_BEHIND, REAL).spare_bytes > 0
 
 
 def test_a_member_that_is_behind_promises_no_more_than_it_will_have() -> None:

@@ -139,11 +139,17 @@ def with_stalled_commit(puts: int) -> Any:
 
 def test_a_member_that_is_behind_reports_the_space_that_it_will_have() -> None:
     answer = with_stalled_commit(0).node.disk_poll.answer
-    level = answer("0 0 0")
-    assert answer(f"{MIB} {3 * MIB} {MIB}") == pytest.approx(level - 4 * MIB, abs=MIB // 8)
+    level = answer("")
+    assert answer(f"9 {MIB} {3 * MIB} {MIB} 0") == pytest.approx(level - 4 * MIB, abs=MIB // 8)
 
 
-@pytest.mark.parametrize("header", ["", "1 2", "-1 -1 -1", "a b c", "1 2 " + "9" * 5_000])
+def test_a_member_that_is_ahead_of_the_asker_reports_its_present_space() -> None:
+    member = with_stalled_commit(100)
+    answer = member.node.disk_poll.answer
+    assert answer(f"9 {MIB} {3 * MIB} {MIB} 0") == answer("")
+
+
+@pytest.mark.parametrize("header", ["", "1 2", "-1 -1 -1 -1 -1", "1 2 3 4 " + "9" * 5_000])
 def test_without_the_askers_size_entries_that_wait_count_against_the_spare_space(
     header: str,
 ) -> None:

@@ -21,7 +21,7 @@ from corum.server.core.callers import Postponed
 from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Proposals
 from corum.server.core.stores import Stores
-from corum.server.space.deletions import Deletion, Earlier, Excess, excess_of, fits, key_bytes
+from corum.server.space.deletions import Deletion, Excess, cost_bytes, excess_of, key_bytes
 
 TOO_LARGE: Final = (
     f"{errors.NO_SPACE.text}: the disks have no space for this deletion; "
@@ -112,18 +112,18 @@ class DeletionBudget:
             return
         self._forget_applied()
         self._places.forget(self._state.now_ns)
-        store, majority = self._store, self._state.limits.majority
-        dead_keys, under_way = store.reads.dead, self._under_way.total
-        earlier = Earlier(dead_keys - majority.dead_keys + under_way, self._places.total)
-        if fits(
-            deletion, earlier, majority.budget_bytes, store.keys_total, self._backend.index_sizes
-        ):
+        store, index, now_ns = self._store, self._backend.index_sizes, self._state.now_ns
+        majority, under_way = self._state.limits.majority, self._under_way.total
+        unreported = max(majority.keys - store.keys_total, 0) + under_way
+        budget_bytes = majority.budget_bytes - unreported * key_bytes(index)
+        if cost_bytes(deletion, self._places.total, store.keys_total, index) <= budget_bytes:
             self._excess = None
         else:
-            self._excess = excess = excess_of(self._excess, dead_keys, store.compacted)
-            if not excess.permits(dead_keys + under_way + deletion.keys):
+            present = Excess(store.keys_total, store.compacted, budget_bytes, now_ns)
+            self._excess = excess_of(self._excess, present, index)
+            if not self._excess.permits(present.keys - under_way - deletion.keys):
                 raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, TOO_LARGE)
-        deadline_ns = self._state.now_ns + self._proposals.timeout_ns
+        deadline_ns = now_ns + self._proposals.timeout_ns
         self._under_way.add(deletion.keys, deadline_ns)
         self._places.add(deletion.places, deadline_ns)
 

@@ -3,7 +3,7 @@
 The rules keep these invariants:
 
 - Deletions stay within the budget, so the compaction that frees their space has its reserve.
-- `FEW_KEYS` more are admitted once the budget has ended, and again after each compaction. So a
+- `FEW_KEYS` more are admitted once the budget has ended, and again after a compaction. So a
   program can release a lock, and an operator can always go on.
 - The end of a leased key is never refused, because `member` reserves for it.
 """
@@ -13,11 +13,16 @@ from __future__ import annotations
 from typing import Final
 
 from corum.backend.backend import IndexSizes
-from corum.common.values import value
+from corum.common.values import NS_PER_S, value
 from corum.server.space.sizes import FEW_KEYS, PAGE_BYTES
 
 KEY_BYTES: Final = 196
 """What deleting a key writes, apart from copies of its name."""
+UNFREED_KEYS_MAX: Final = 3 * FEW_KEYS // 2
+"""A compaction renews `FEW_KEYS` only if the budget has fallen by less than the cost of so many
+keys. Otherwise a slow member has yet to free what the earlier ones wrote."""
+PATIENCE_NS: Final = 60 * NS_PER_S
+"""After this time it renews them anyway, because another program may have taken that space."""
 
 
 @value
@@ -31,24 +36,16 @@ class Deletion:
 
 
 @value
-class Earlier:
-    """The deletions that were admitted before."""
-
-    unreported_keys: int
-    """Those that the budget does not include."""
-    recent_places: int
-    """The places whose splits the disks may not have reported."""
-
-
-@value
 class Excess:
-    """The store's numbers at the first deletion that did not fit."""
+    """The numbers at a deletion that does not fit the budget."""
 
-    dead_keys: int
+    keys: int
     compacted: int
+    budget_bytes: int
+    now_ns: int
 
-    def permits(self, dead_keys: int) -> bool:
-        return dead_keys - self.dead_keys <= FEW_KEYS
+    def permits(self, keys_left: int) -> bool:
+        return self.keys - keys_left <= FEW_KEYS
 
 
 def key_bytes(index: IndexSizes, sample: bytes = b"") -> int:
@@ -61,17 +58,19 @@ def key_bytes(index: IndexSizes, sample: bytes = b"") -> int:
     return KEY_BYTES + 2 * (in_tombstone + in_index)
 
 
-def fits(
-    deletion: Deletion, earlier: Earlier, budget_bytes: int, keys_total: int, index: IndexSizes
-) -> bool:
-    cost = deletion.rows_bytes
-    cost += min((earlier.recent_places + deletion.places) * PAGE_BYTES, index.current_bytes)
-    per_key = key_bytes(index)
-    return earlier.unreported_keys * per_key + min(cost, keys_total * per_key) <= budget_bytes
+def cost_bytes(deletion: Deletion, recent_places: int, keys_total: int, index: IndexSizes) -> int:
+    """The disks may not have reported the splits at the `recent_places` of other deletions."""
+    splits = min((recent_places + deletion.places) * PAGE_BYTES, index.current_bytes)
+    return min(deletion.rows_bytes + splits, keys_total * key_bytes(index))
 
 
-def excess_of(before: Excess | None, dead_keys: int, compacted: int) -> Excess:
+def excess_of(first: Excess | None, present: Excess, index: IndexSizes) -> Excess:
     """Return the point from which deletions count against `FEW_KEYS`."""
-    if before is None or before.compacted != compacted:
-        return Excess(dead_keys, compacted)
-    return Excess(min(before.dead_keys, dead_keys), compacted)
+    if first is None:
+        return present
+    if first.compacted != present.compacted:
+        if present.now_ns - first.now_ns >= PATIENCE_NS:
+            return present
+        if first.budget_bytes - present.budget_bytes < UNFREED_KEYS_MAX * key_bytes(index):
+            return Excess(present.keys, present.compacted, first.budget_bytes, first.now_ns)
+    return first

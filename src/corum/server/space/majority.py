@@ -33,8 +33,8 @@ class Report:
     spare_bytes: int = UNLIMITED
     written_bytes: int = 0
     """The writes that `spare_bytes` includes, by the asker's counter."""
-    dead_keys: int = 0
-    """The deletions that it includes."""
+    keys: int = 0
+    """The asker's keys at the question. Later deletions are not included."""
     is_silent: bool = False
     """Whether the member has stopped answering."""
 
@@ -54,8 +54,8 @@ class MajorityLimits:
     is_full: bool = False
     """Whether the members whose writes still fit are no majority."""
     budget_bytes: int = UNLIMITED
-    dead_keys: int = 0
-    """The deletions that `budget_bytes` includes."""
+    keys: int = 0
+    """The keys of the store that `budget_bytes` is for."""
     step_bytes: int = UNLIMITED
     """The writes after which the voters are asked again."""
 
@@ -72,14 +72,12 @@ def majority_limits(
     tightest = present[last]
     # A member that a follower cannot reach may still take the leader's entries.
     for_writes = tightest if decides else ranked[last]
-    is_full = tightest.spare_bytes == FULL
     return MajorityLimits(
         written_bytes_max=for_writes.written_bytes_max if votes else UNLIMITED,
         is_short=votes and for_writes.spare_bytes < 0,
-        is_full=votes and is_full,
-        # Without any space, deletions stay in memory, and there is no compaction to protect.
-        budget_bytes=UNLIMITED if is_full else tightest.spare_bytes + deletion_reserve_bytes,
-        dead_keys=tightest.dead_keys,
+        is_full=votes and tightest.spare_bytes == FULL,
+        budget_bytes=tightest.spare_bytes + deletion_reserve_bytes,
+        keys=tightest.keys,
         step_bytes=max(tightest.spare_bytes // SPARE_PARTS, STEP_BYTES_MIN),
     )
 

@@ -32,8 +32,14 @@ HEADROOM_PARTS: Final = 4
 
 The pages that it frees can be reused two commits later, so the file grows by a few such parts.
 """
-EXPIRY_PERCENT: Final = 150
-"""The end of a leased key adds this share of its row in the leases' index to the file."""
+TOMBSTONES_PERCENT: Final = 130
+"""The end of a leased key writes two tombstones, and removes its row from the leases' index. Until
+whole pages of that index are empty, the file grows by up to this share of the row."""
+LONGER_ROW_BYTES: Final = 33
+"""A key's row in the index of all keys is this much longer than in the leases' index."""
+DELETING_PERCENT_MAX: Final = 87
+"""Leased keys raise the reserve to at most this share of the store. So a half-empty disk has spare
+space. The expiry of a whole store has taken up to 63 %."""
 GROWTH_PARTS: Final = 250
 """Without headroom, a compaction's commit may still rewrite this fraction of the file."""
 _DAMPING_BYTES: Final = MIB // 4
@@ -95,6 +101,11 @@ class StoreSize:
     needed_bytes: int = 0
     """The pages of that data, and the reserve that grows with it."""
     uncommitted_bytes: int = 0
+    keys: int = UNLIMITED
+
+    @property
+    def total_bytes(self) -> int:
+        return self.needed_bytes + self.uncommitted_bytes
 
 
 @value
@@ -135,9 +146,16 @@ def store_size(usage: Usage, sizes: Sizes, unapplied_bytes: int = 0) -> StoreSiz
 
     That is for a leader that does not tell its size. The estimate ignores compactions.
     """
-    needed = usage.used_bytes + deletion_reserve_bytes(usage, sizes) + _expiry_reserve_bytes(usage)
+    needed = usage.used_bytes + _deleting_bytes(usage, sizes)
     later = unapplied_bytes * (needed + _DAMPING_BYTES) // (usage.data_bytes + _DAMPING_BYTES)
-    return StoreSize(usage.data_bytes, needed, _uncommitted_bytes(usage) + later)
+    return StoreSize(usage.data_bytes, needed, _uncommitted_bytes(usage) + later, usage.keys)
+
+
+def with_later_deletions(largest: StoreSize, newest: StoreSize, index: IndexSizes) -> StoreSize:
+    """A member that is behind passes through the `largest` size, whatever is compacted later."""
+    deleting = max(largest.keys - newest.keys, 0) * key_bytes(index)
+    uncommitted = largest.uncommitted_bytes + deleting
+    return StoreSize(largest.data_bytes, largest.needed_bytes, uncommitted, newest.keys)
 
 
 def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Sizes) -> OwnLimits:
@@ -148,8 +166,9 @@ def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Siz
     free = reading.database_bytes - usage.file_bytes
     claimed = min(reading.log_claim_bytes, max(free, 0)) if is_large else 0
     headroom = free - claimed + (0 if usage.is_pinned else usage.file_bytes - usage.used_bytes)
-    reserve = deletion_reserve_bytes(usage, sizes) + _expiry_reserve_bytes(usage)
-    reserve += HEADROOM_PARTS * rewrite_bytes(usage.file_bytes, 0, sizes)
+    reserve = _deleting_bytes(usage, sizes) + HEADROOM_PARTS * rewrite_bytes(
+        usage.file_bytes, 0, sizes
+    )
     spare = headroom - reserve - growth
     if reading.log_left_bytes is not None:
         # A short log stops writes, but not deletions. Between two compactions, these may take
@@ -181,17 +200,29 @@ def rewrite_bytes(file_bytes: int, headroom_bytes: int, sizes: Sizes) -> int:
     return min(wanted, sizes.rewrite_bytes_max)
 
 
-def _expiry_reserve_bytes(usage: Usage) -> int:
-    return usage.index.leased_bytes * EXPIRY_PERCENT // 100
+def _deleting_bytes(usage: Usage, sizes: Sizes) -> int:
+    """Return the reserve for deletions and for the end of all leased keys."""
+    deletions = deletion_reserve_bytes(usage, sizes)
+    limit = usage.used_bytes * DELETING_PERCENT_MAX // 100
+    return max(deletions, min(deletions + _expiry_bytes(usage), limit))
+
+
+def _expiry_bytes(usage: Usage) -> int:
+    """A deleted key's index row is longer, so a full page splits into two half-empty ones."""
+    index = usage.index
+    rows = index.leased_bytes + index.leased_keys * LONGER_ROW_BYTES
+    pages = index.current_bytes * index.leased_keys // max(usage.keys + usage.dead_keys, 1)
+    splits = min(max(2 * rows - pages, 0), pages)
+    return index.leased_bytes * TOMBSTONES_PERCENT // 100 + splits
 
 
 def _growth_bytes(usage: Usage, newest: StoreSize) -> int:
     """Return what this member has yet to commit. Of `newest`, that is the share that it lacks."""
     lacking = newest.data_bytes - usage.data_bytes
-    to_newest = (
-        newest.needed_bytes * lacking // max(newest.data_bytes, 1) + newest.uncommitted_bytes
-    )
-    return max(_uncommitted_bytes(usage), to_newest)
+    share = newest.needed_bytes * lacking // max(newest.data_bytes, 1)
+    # The asker may have compacted its deletions, but this member will write them first.
+    deleting = max(usage.keys - newest.keys, 0) * key_bytes(usage.index)
+    return max(_uncommitted_bytes(usage) + deleting, share + newest.uncommitted_bytes)
 
 
 def _uncommitted_bytes(usage: Usage) -> int:

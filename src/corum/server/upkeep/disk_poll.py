@@ -28,6 +28,7 @@ from corum.server.space.member import (
     deletion_reserve_bytes,
     own_limits,
     store_size,
+    with_later_deletions,
 )
 from corum.server.space.sizes import NEARLY_FULL_PERCENT, UNLIMITED
 from corum.server.upkeep.defragmentation import Defragmentation
@@ -35,7 +36,8 @@ from corum.server.upkeep.disk_space import DiskSpace
 
 SPARE_PATH: Final = "/corum/spare"
 SIZE_HEADER: Final = "x-corum-store-size"
-"""The asker's `StoreSize`, as three numbers. Releases up to 0.8.0 neither send nor read it."""
+"""The asker's revision and `StoreSize`. Releases up to 0.8.0 neither send nor read it."""
+_SIZE_WORDS: Final = 5
 _DIGITS_MAX: Final = 18
 INTERVAL_NS: Final = NS_PER_S
 SILENCE_NS: Final = 5 * NS_PER_S
@@ -51,7 +53,7 @@ class _Voter:
 
     def __init__(self) -> None:
         self.spare_bytes = UNLIMITED
-        self.written_bytes = self.dead_keys = 0
+        self.written_bytes = self.keys = self.keys_at_question = 0
         self.is_awaited = False
         self.knows_question = True
         self.expires_ns = UNLIMITED
@@ -59,7 +61,7 @@ class _Voter:
 
     def report(self, now_ns: int) -> Report:
         is_silent = now_ns >= self.expires_ns
-        return Report(self.spare_bytes, self.written_bytes, self.dead_keys, is_silent)
+        return Report(self.spare_bytes, self.written_bytes, self.keys, is_silent)
 
 
 class DiskPoll:
@@ -90,14 +92,26 @@ class DiskPoll:
         self._reading: DiskReading | None = None
         """With None, the disk counts as unlimited."""
         self._is_pinned = False
+        self._largest, self._largest_revision = StoreSize(), 0
+        """The largest store that an asker has had, of those that this member has yet to reach."""
         self._voters: defaultdict[int, _Voter] = defaultdict(_Voter)
         self._next_ns = self._next_bytes = self._round_bytes = 0
         self.task = Task(self._step, follows_entries=True)
 
     def answer(self, size_header: str) -> int:
         """Return the answer for `SPARE_PATH`."""
-        newest = _parse_size(size_header)
-        return self._own_report(newest or self._size(counts_log=True))
+        words = size_header.split()[:_SIZE_WORDS]  # a later release may add more
+        if len(words) < _SIZE_WORDS or not all(map(_is_number, words)):
+            return self._own_report(self._size(counts_log=True))
+        revision, data_bytes, needed_bytes, uncommitted_bytes, keys = map(int, words)
+        if revision <= self._store.revision:
+            return self._own_report()
+        newest = StoreSize(data_bytes, needed_bytes, uncommitted_bytes, keys)
+        is_passed = self._largest_revision <= self._store.revision or not self._state.is_catching_up
+        if is_passed or newest.total_bytes >= self._largest.total_bytes:
+            self._largest, self._largest_revision = newest, revision
+        index = self._backend.index_sizes
+        return self._own_report(with_later_deletions(self._largest, newest, index))
 
     def _own_report(self, newest: StoreSize | None = None) -> int:
         if self._disk.is_full:
@@ -150,7 +164,7 @@ class DiskPoll:
         for member in asked:
             voter = self._voters[member]
             if not voter.is_awaited:
-                voter.is_awaited = True
+                voter.is_awaited, voter.keys_at_question = True, self._store.keys_total
                 self._ask(member, voter, included)
 
     def _ask(self, member: int, voter: _Voter, included: int) -> None:
@@ -158,8 +172,8 @@ class DiskPoll:
         if member != self._local:
             done = partial(self._answered, voter, included)
             size = self._size(counts_log=self.decides)
-            text = f"{size.data_bytes} {size.needed_bytes} {size.uncommitted_bytes}"
-            headers = [(SIZE_HEADER, text)]
+            numbers = size.data_bytes, size.needed_bytes, size.uncommitted_bytes, size.keys
+            headers = [(SIZE_HEADER, " ".join(map(str, (self._store.revision, *numbers))))]
             peers.post(member, SPARE_PATH, headers, b"", self._config.election_ms, done, verb="GET")
         elif measure is None or self._defragmentation.has_copy:  # that space comes back
             self._record(voter, included, self._own_report())
@@ -204,7 +218,7 @@ class DiskPoll:
     def _record(self, voter: _Voter, included: int, spare_bytes: int) -> None:
         state, usage, limits = self._state, self._usage(), self._limits
         voter.spare_bytes, voter.written_bytes, voter.is_awaited = spare_bytes, included, False
-        voter.dead_keys = usage.dead_keys
+        voter.keys = voter.keys_at_question
         voters = state.conf_state.voters
         limits.majority = majority = majority_limits(
             [self._voters[member].report(state.now_ns) for member in voters],
@@ -219,8 +233,5 @@ class DiskPoll:
             self._space.check_disks(0)  # other members may admit writes without checking the disks
 
 
-def _parse_size(text: str) -> StoreSize | None:
-    words = text.split()[:3]  # a later release may add more
-    if len(words) < 3 or not all(word.isdecimal() and len(word) <= _DIGITS_MAX for word in words):
-        return None
-    return StoreSize(int(words[0]), int(words[1]), int(words[2]))
+def _is_number(word: str) -> bool:
+    return word.isdecimal() and len(word) <= _DIGITS_MAX

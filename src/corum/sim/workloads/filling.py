@@ -17,13 +17,14 @@ from corum.sim.workloads.sessions import Client, Later, Operation, Process, Step
 PAUSE_NS: Final = 300 * NS_PER_MS
 OVERWRITE_NS: Final = 15 * NS_PER_MS
 CALL_NS: Final = 8 * NS_PER_S
-ATTEMPTS_MAX: Final = 30
+ATTEMPTS_MAX: Final = 100
+PROMPT_ATTEMPTS: Final = 12
+"""After so many refusals in a row, the operator waits before each attempt."""
 TTL_S: Final = 8
+LONG_TTL_S: Final = 3_600
 REQUEST_BYTES: Final = 24 * KIB
 """The largest request, on the scale of the simulated disks."""
 REQUEST_KEYS: Final = 24
-OPEN_LEASES: Final = 8
-"""New keys go to any of this many leases, so a lease's keys are scattered in every index."""
 KEYS_PER_LEASE: Final = 32
 _FINAL: Final = ("", errors.NO_SPACE.text, TOO_LARGE, errors.COMPACTED.text)
 _GONE: Final = errors.LEASE_NOT_FOUND.text
@@ -31,27 +32,41 @@ _GONE: Final = errors.LEASE_NOT_FOUND.text
 
 @value
 class Keys:
-    """A kind of keys. Their names end with a random part."""
+    """A kind of keys. Their names end with a random part, or with a rising number."""
 
     name_bytes: int
     value_bytes: int
     is_leased: bool = False
+    is_ordered: bool = False
+    """Such names fill the pages of the index, so each page splits when its keys are deleted."""
+
+
+@value
+class Habits:
+    """How the clients of a run behave."""
+
+    only_leader: bool = True
+    """Whether all calls go to the leader."""
+    open_leases: int = 1
+    """New keys go to any of this many leases. With many, an expiry empties hardly any page."""
+    leases_expire: bool = True
+    """If not, the operator deletes their keys with the others."""
 
 
 class Filling:
     """The calls of all clients. Each goes to any member that a client would stay with."""
 
-    def __init__(self, cluster: Cluster, promises: SpacePromises, *, only_leader: bool) -> None:
+    def __init__(self, cluster: Cluster, promises: SpacePromises, habits: Habits) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._promises = promises
-        self._only_leader = only_leader
+        self._habits = habits
         self._leases: list[int] = []
-        self._leased_keys = 0
+        self._keys = self._leased_keys = 0
         self.granted_ns = 0
-        """When the last lease with `TTL_S` was granted."""
+        """When the last lease for keys was granted."""
         self.names: list[bytes] = []
-        """The keys without a lease that may exist."""
+        """The keys that may exist, and do not expire."""
 
     def sleep(self, duration_ns: int) -> Later:
         return lambda resume: self._world.after(duration_ns, lambda: resume(None))
@@ -61,7 +76,7 @@ class Filling:
 
     def _member(self) -> Machine:
         cluster = self._cluster
-        if self._only_leader and (leader := cluster.leader):
+        if self._habits.only_leader and (leader := cluster.leader):
             return leader
         serving = [each for each in cluster.up if not each.node.state.is_silent]
         return self._world.rng.choice(serving or cluster.machines)
@@ -91,30 +106,37 @@ class Filling:
         request = rpc.TxnRequest(success=[rpc.RequestOp(request_put=each) for each in puts])
         written = yield from self._grows("KV/Txn", request)
         if written.text == _GONE:
-            self._leases.clear()
+            self._leases, self._leased_keys = [], 0
         return written.text != errors.NO_SPACE.text
 
     def write(self, kind: Keys) -> Steps[bool]:
         """Write some new keys. Return False if there is no space."""
-        rng = self._world.rng
+        rng, habits = self._world.rng, self._habits
         count = min(max(REQUEST_BYTES // (kind.name_bytes + kind.value_bytes), 1), REQUEST_KEYS)
-        if kind.is_leased:
-            self._leased_keys += count
-            if not self._leases or self._leased_keys >= KEYS_PER_LEASE:
-                self._leased_keys = 0
-                lease = yield from self.grant(TTL_S)
-                if not lease:
-                    return False
-                self._leases, self.granted_ns = [*self._leases, lease], self._world.now_ns
+        if kind.is_leased and not (yield from self._grant_for(count)):
+            return False
         prefix = (b"leased/" if kind.is_leased else b"plain/").ljust(kind.name_bytes - 12, b"-")
         puts: list[rpc.PutRequest] = []
         for _ in range(count):
-            name = prefix + b"%012x" % rng.getrandbits(48)
-            lease = rng.choice(self._leases[-OPEN_LEASES:]) if kind.is_leased else 0
+            self._keys += 1
+            name = prefix + b"%012x" % (self._keys if kind.is_ordered else rng.getrandbits(48))
+            lease = rng.choice(self._leases[-habits.open_leases :]) if kind.is_leased else 0
             puts.append(rpc.PutRequest(key=name, value=bytes(kind.value_bytes), lease=lease))
-        if not kind.is_leased:
+        if not (kind.is_leased and habits.leases_expire):
             self.names += [each.key for each in puts]
         return (yield from self.put(*puts))
+
+    def _grant_for(self, keys: int) -> Steps[bool]:
+        """Have enough leases for these new keys. Return False if there is no space."""
+        habits = self._habits
+        self._leased_keys += keys
+        while len(self._leases) < max(habits.open_leases, self._leased_keys // KEYS_PER_LEASE):
+            lease = yield from self.grant(TTL_S if habits.leases_expire else LONG_TTL_S)
+            if not lease:
+                return False
+            self._leases.append(lease)
+            self.granted_ns = self._world.now_ns
+        return True
 
     def overwrite(self, total_bytes: int) -> Process:
         """Write one key again and again, and compact its history. Wait while there is no space."""
@@ -162,6 +184,7 @@ class Filling:
             if refusals > ATTEMPTS_MAX:
                 raise Violation(f"nothing can be deleted: {self._promises.describe()}")
             yield from self.compact()
+            yield self.sleep(NS_PER_S if refusals > PROMPT_ATTEMPTS else 0)
         self.names.clear()
         yield from self.delete(b"hot")  # a compaction keeps the tombstones of its own revision
         yield from self.compact()
