@@ -13,7 +13,7 @@ from random import Random
 from typing import Final
 
 from corum.backend.thresholds import DEFAULT
-from corum.common.values import KIB, MIB, NS_PER_MS, NS_PER_S, value
+from corum.common.values import KIB, MIB, NS_PER_MS, NS_PER_S, LeaseId, value
 from corum.pb import rpc
 from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.core.ports import NodeConfig
@@ -165,12 +165,12 @@ class SpaceSimulation:
         self._fill()
         if story.other_share:
             self._take_free_space(story.other_share)
-            self.world.after(OTHER_FILES_NS, lambda: self._take_free_space(0))
+            self.world.after(OTHER_FILES_NS, self._remove_other_files)
             self._fill()
         self._phase("releasing locks", self._release_locks())
         if story.deletes_singly:
             self._phase("deleting one by one", *(clients.delete_singly(150) for _ in range(4)))
-        self._take_free_space(0)
+        self._remove_other_files()
         if story.habits.leases_expire:
             self._await_expiries()
         self._phase("deleting in parts", clients.delete_in_parts())
@@ -245,6 +245,18 @@ class SpaceSimulation:
             volume.other_bytes = int(share * machine.disk.free_bytes())
             self.world.trace(f"{machine}: other files take {volume.other_bytes // KIB} KiB")
 
+    def _remove_other_files(self) -> None:
+        """Leases that expire behind a stuck commit all end in the next one, which the reserve does
+        not cover. The manual gives that limit, and the operator then enlarges the disk."""
+        expires = self.story.habits.leases_expire and self._clients.granted_ns > 0
+        for machine in self.cluster.up:
+            volume, node = machine.disk.volume, machine.node
+            assert volume is not None
+            if expires and volume.other_bytes and node.commits.is_full:
+                self.world.counts["disks enlarged"] += 1
+                volume.size_bytes += machine.backend.size
+        self._take_free_space(0)
+
     def _await_expiries(self) -> None:
         """Leases expire on time. A new leader gives them their whole TTL again."""
         world, cluster = self.world, self.cluster
@@ -255,7 +267,7 @@ class SpaceSimulation:
                 since_ns, term = world.now_ns if term else since_ns, leader.node.state.term
             if leader and leader.node.state.published:
                 lessor = leader.node.stores.lessor
-                if len(lessor) == sum(lease in lessor for lease in self._lock_leases):
+                if len(lessor) == sum(LeaseId(lease) in lessor for lease in self._lock_leases):
                     return
             if world.now_ns > since_ns + TTL_S * NS_PER_S + self._patience_ns:
                 raise Violation(f"leases do not expire: {self._promises.describe()}")
