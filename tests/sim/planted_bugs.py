@@ -83,7 +83,7 @@ BUGS: dict[str, dict[str, str]] = {
         "or lease.deadline_ns <= arrived_ns:": ":",
     },
     "a watcher that catches up is told the newest revision": {
-        "hits[start:stop], form, reached)": "hits[start:stop], form, self._watchers.revision)",
+        "hits[start:stop], form, reached,": "hits[start:stop], form, self._watchers.revision,",
     },
 }
 """By name: the texts of the source, and what replaces each. A text occurs exactly once."""
