@@ -24,6 +24,7 @@ import archive
 import archive_macos
 import cross
 import debian_package
+import package_page
 import profile_guided
 import wheels
 from corum import native
@@ -164,6 +165,7 @@ def build(targets: Sequence[str], pythons: Sequence[str], out: Path) -> None:
     record_commit()
     print("sdist", flush=True)
     _maturin(["sdist", "--manifest-path=rust/Cargo.toml", f"--out={out}"], os.environ)
+    package_page.mend_sdist(out / f"corum-{SETTINGS['project']['version']}.tar.gz")
     for target in targets:
         _build_packages(target, pythons, out)
     write_checksums(out)

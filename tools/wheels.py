@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from package_page import with_full_links
 from steps import ROOT
 
 COMPILED: Final = "corum/_compiled/"
@@ -48,7 +49,7 @@ def copy_with_modules(wheel: Path, folders: Sequence[Path], out: Path) -> Path:
     with zipfile.ZipFile(wheel) as built:
         (record,) = (one for one in built.infolist() if one.filename.endswith(".dist-info/RECORD"))
         files += [
-            (entry, built.read(entry))
+            (entry, _content(built, entry))
             for entry in built.infolist()
             if entry is not record and not entry.filename.startswith(COMPILED)
         ]
@@ -58,6 +59,11 @@ def copy_with_modules(wheel: Path, folders: Sequence[Path], out: Path) -> Path:
         for entry, data in files:
             copy.writestr(entry, data, zipfile.ZIP_DEFLATED)
     return out / wheel.name
+
+
+def _content(wheel: zipfile.ZipFile, entry: zipfile.ZipInfo) -> bytes:
+    data = wheel.read(entry)
+    return with_full_links(data) if entry.filename.endswith(".dist-info/METADATA") else data
 
 
 def _digest(data: bytes) -> str:

@@ -14,8 +14,9 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1-bookworm
-      options: --privileged # some tests make network and mount namespaces
+      image: rust:1.95-bookworm # a newer clippy may have new lints, so a commit raises this
+      options: --privileged --init # tests make namespaces, and wait for orphans to be reaped
+      volumes: ["scratch:/tmp"] # tests mount overlays there, which the image's overlay cannot hold
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4

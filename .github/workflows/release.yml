@@ -20,13 +20,16 @@ jobs:
         command:
           - .ci/run
           - make release-check STEPS="upgrades programs versions simulator planted-bugs chart interpreted"
-          - make release-check STEPS="processes compat manual api long"
-          - make release-check STEPS="chaos two-sites quiet comparison"
-          - make release-check STEPS="packages installs windows"
+          - make release-check STEPS="processes manual api"
+          - make release-check STEPS="compat"
+          - make release-check STEPS="long"
+          - make release-check STEPS="chaos two-sites"
+          - make release-check STEPS="quiet comparison"
     runs-on: ubuntu-24.04
-    container:
-      image: rust:1-bookworm
-      options: --privileged # some tests make network and mount namespaces
+    container: # as in pull-request.yml
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes: ["scratch:/tmp"]
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
@@ -35,11 +38,6 @@ jobs:
       - uses: ./.github/actions/set-up
       - run: tools/install_test_tools.sh --release
       - run: ${{ matrix.command }}
-      - if: contains(matrix.command, 'packages')
-        uses: actions/upload-artifact@v4
-        with:
-          name: packages
-          path: dist/
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
@@ -47,11 +45,56 @@ jobs:
           path: .build/release-check/
           include-hidden-files: true
 
+  packages:
+    runs-on: ubuntu-24.04
+    container: # as in pull-request.yml
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes: ["scratch:/tmp"]
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/set-up
+      - run: tools/install_test_tools.sh --release
+      - run: make release-check STEPS="packages installs"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist/
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-packages
+          path: .build/release-check/
+          include-hidden-files: true
+
+  wine:
+    needs: packages
+    runs-on: ubuntu-24.04
+    container: # as in pull-request.yml
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes: ["scratch:/tmp"]
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/set-up
+      - run: tools/install_test_tools.sh --release
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist/
+      - run: make release-check STEPS="windows"
+
   # GitHub's runners lack the hybrid control groups, so NODES_RUNNER names one of your own, which
   # runs as root and has the tools of .ci/run. Without one, run this step before you tag.
   nodes:
     if: vars.NODES_RUNNER != ''
-    needs: test
+    needs: packages
     runs-on: ${{ vars.NODES_RUNNER }}
     timeout-minutes: 120
     steps:
@@ -70,10 +113,11 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
       - run: make test
 
   macos:
-    needs: test
+    needs: packages
     strategy:
       fail-fast: false
       matrix:
@@ -94,7 +138,7 @@ jobs:
       - name: Start the archive through a link, and again after a kill
         working-directory: ${{ runner.temp }}
         run: |
-          tar -xzf "$GITHUB_WORKSPACE"/dist/*-${{ matrix.archive }}.tar.gz
+          unzip -q "$GITHUB_WORKSPACE"/dist/*-${{ matrix.archive }}.zip
           mv corum-*-darwin-* "my tools"
           codesign --verify "my tools"/runtime/bin/python3.* "my tools"/runtime/lib/*.dylib
           "my tools"/runtime/bin/python3 -c "import bcrypt, cryptography.x509, obstore, sqlite3, ssl"
@@ -117,7 +161,7 @@ jobs:
           .venv/bin/python -m pytest -q @tests/install/macos_tests.txt
 
   windows:
-    needs: test
+    needs: packages
     runs-on: windows-latest
     timeout-minutes: 60
     defaults:
@@ -146,7 +190,7 @@ jobs:
           CORUM_TEST_ZIP: ${{ github.workspace }}\my tools
 
   start:
-    needs: [test, arm, macos, windows]
+    needs: [test, packages, arm]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -184,15 +228,15 @@ jobs:
         working-directory: ${{ runner.temp }}
         run: |
           tar -xzf "$GITHUB_WORKSPACE"/dist/*-linux-"$(dpkg --print-architecture)".tar.gz
-          cd corum-*-linux-*/
+          cp corum-*-linux-*/etcd* .
           ./etcd &
           ./etcdctl --command-timeout=60s put key value
           kill $!
           wait
-          sudo ./install-service
+          sudo corum-*-linux-*/install-service
           sudo systemctl start etcd
           etcdctl --command-timeout=60s put key value
-          sudo ./install-service --remove
+          sudo corum-*-linux-*/install-service --remove
       - name: Start the Debian package
         run: |
           sudo apt-get install --yes ./dist/*_"$(dpkg --print-architecture)".deb
@@ -203,9 +247,10 @@ jobs:
           name: image-${{ matrix.runner }}
           path: dist/corum-image-*
 
+  # A failure on macOS or Windows holds back only the files for that system.
   attach:
-    if: github.ref_type == 'tag'
-    needs: start
+    if: ${{ !cancelled() && github.ref_type == 'tag' && needs.start.result == 'success' }}
+    needs: [start, macos, windows, wine]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -215,18 +260,28 @@ jobs:
         with:
           pattern: "{packages,image-*}"
           merge-multiple: true
+      - run: sha256sum --check SHA256SUMS
+      - if: needs.macos.result != 'success'
+        run: rm corum-*-darwin-* corum-*-macosx_*
+      - if: needs.windows.result != 'success' || needs.wine.result != 'success'
+        run: rm corum-*-windows-* corum-*-win_*
       - env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
-          sha256sum --check SHA256SUMS
-          sha256sum corum-image-* >> SHA256SUMS
+          sha256sum corum[-_]* > SHA256SUMS
           gh release view "$GITHUB_REF_NAME" ||
             gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md."
           gh release upload "$GITHUB_REF_NAME" --clobber corum[-_]* SHA256SUMS
+          mkdir dist && mv corum-*.whl "corum-${GITHUB_REF_NAME#v}.tar.gz" dist/
+      - uses: actions/upload-artifact@v4
+        with:
+          name: for-pypi
+          path: dist/
+          overwrite: true
 
   publish-wheels:
-    if: vars.PUBLISH_WHEELS == 'true'
+    if: ${{ !cancelled() && needs.attach.result == 'success' && vars.PUBLISH_WHEELS == 'true' }}
     needs: attach
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -236,12 +291,14 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: packages
-      - run: mkdir dist && mv corum-*.whl "corum-${GITHUB_REF_NAME#v}.tar.gz" dist/
+          name: for-pypi
+          path: dist/
       - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: true # a second run adds the wheels that the first one held back
 
   publish-images:
-    if: vars.IMAGE != ''
+    if: ${{ !cancelled() && needs.attach.result == 'success' && vars.IMAGE != '' }}
     needs: attach
     runs-on: ubuntu-24.04
     timeout-minutes: 30

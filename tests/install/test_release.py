@@ -1,14 +1,17 @@
 """The tools and the workflow that build a release."""
 
 import importlib.metadata
+import re
 import runpy
 import shutil
 import subprocess
 import sys
+import tarfile
 import zipfile
 from pathlib import Path
 
 import pytest
+import yaml
 from packaging.specifiers import SpecifierSet
 
 from support.installations import output
@@ -44,6 +47,46 @@ def test_the_github_workflow_passes_actionlint() -> None:
     workflows = list((REPOSITORY / ".github/workflows").glob("*.yml"))
     assert workflows
     subprocess.run([actionlint, *workflows], check=True)
+
+
+def test_all_jobs_have_one_rust_and_a_container_that_the_tests_can_run_in() -> None:
+    texts = [file.read_text() for file in (REPOSITORY / ".github/workflows").glob("*.yml")]
+    jobs = [job for text in texts for job in yaml.safe_load(text)["jobs"].values()]
+    containers = [job["container"] for job in jobs if "container" in job]
+    assert containers
+    for container in containers:
+        assert "--init" in container["options"]
+        assert container["volumes"][0].endswith(":/tmp")
+    (rust,) = set(re.findall(r"(?:rust:|rustup default )([\d.]+)", "".join(texts)))
+    assert "." in rust
+
+
+@pytest.mark.parametrize("is_on_github", [True, False])
+def test_the_packages_page_has_no_link_that_leads_nowhere(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch, is_on_github: bool
+) -> None:
+    patch_io.syspath_prepend(REPOSITORY / "tools")
+    origin = {"SERVER_URL": "https://example.com", "REPOSITORY": "some/corum", "SHA": "1a2b"}
+    for name, text in origin.items():
+        patch_io.setenv(f"GITHUB_{name}", text if is_on_github else "")
+    readme, sdist = REPOSITORY / "README.md", tmp_path / "corum-1.tar.gz"
+    with tarfile.open(sdist, "w:gz") as built:
+        for name in ("PKG-INFO", "README.md"):
+            built.add(readme, f"corum-1/{name}")
+    with zipfile.ZipFile(tmp_path / "corum.whl", "w") as built:
+        built.write(readme, "corum-1.dist-info/METADATA")
+        built.writestr("corum-1.dist-info/RECORD", "")
+    (out := tmp_path / "out").mkdir()
+    importlib.import_module("package_page").mend_sdist(sdist)
+    wheel = importlib.import_module("wheels").copy_with_modules(tmp_path / "corum.whl", [], out)
+
+    page = zipfile.Path(wheel, "corum-1.dist-info/METADATA").read_text()
+    with tarfile.open(sdist) as mended:
+        assert mended.extractfile("corum-1/PKG-INFO").read().decode() == page
+        assert mended.extractfile("corum-1/README.md").read() == readme.read_bytes()
+    assert not re.findall(r"\]\((?!https://|#).*", page)
+    for link in ("blob/1a2b/docs/tutorial.md", "raw/1a2b/docs/pictures/console-overview.png"):
+        assert (f"(https://example.com/some/corum/{link})" in page) == is_on_github
 
 
 @pytest.mark.process

@@ -1,5 +1,5 @@
 name: set up
-description: Install what .ci/run needs, in the image rust:1-bookworm.
+description: Install what .ci/run needs, in Rust's image for Debian 12.
 runs:
   using: composite
   steps:
