@@ -68,6 +68,9 @@ pub fn allow_reuse(socket: &Socket, reuse_port: bool) -> io::Result<()> {
     socket.set_reuse_port(reuse_port)
 }
 
+/// Make a connect to a closed port of this machine fail at once. Only Windows needs to be told.
+pub fn refuse_at_once(_socket: &Socket) {}
+
 /// A second handle, with which another thread can write.
 pub fn duplicate(socket: &Socket) -> Option<Socket> {
     socket.try_clone().ok()

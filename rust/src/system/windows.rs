@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::windows::fs::{FileExt as _, MetadataExt};
 use std::os::windows::io::{AsRawSocket, FromRawHandle};
 use std::path::Path;
+use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use schannel::cert_context::{CertContext, ValidUses};
 use schannel::cert_store::CertStore;
 use socket2::Socket;
 use windows_sys::Win32::Foundation::{ERROR_CRC, ERROR_IO_DEVICE};
-use windows_sys::Win32::Networking::WinSock::{WSABASEERR, WSAHOST_NOT_FOUND, WSANO_DATA};
+use windows_sys::Win32::Networking::WinSock::{
+    SIO_TCP_INITIAL_RTO, TCP_INITIAL_RTO_NO_SYN_RETRANSMISSIONS, TCP_INITIAL_RTO_PARAMETERS,
+    WSABASEERR, WSAHOST_NOT_FOUND, WSAIoctl, WSANO_DATA,
+};
 use windows_sys::Win32::System::Performance::{QueryPerformanceCounter, QueryPerformanceFrequency};
 use windows_sys::Win32::System::SystemInformation::GetTickCount64;
 
@@ -117,6 +121,30 @@ pub fn read_new(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
 /// Here, `SO_REUSEADDR` would let two members listen on one port.
 pub fn allow_reuse(_socket: &Socket, reuse_port: bool) -> io::Result<()> {
     if reuse_port { Err(io::Error::other("sharing a port needs Linux or macOS")) } else { Ok(()) }
+}
+
+/// Windows repeats a SYN that got a reset, and reports the refusal after 2 s. As in Go, a failure
+/// is ignored: it only leaves that delay.
+pub fn refuse_at_once(socket: &Socket) {
+    let parameters = TCP_INITIAL_RTO_PARAMETERS {
+        Rtt: u16::MAX, // keeps the system's value
+        MaxSynRetransmissions: TCP_INITIAL_RTO_NO_SYN_RETRANSMISSIONS as u8,
+    };
+    let mut returned = 0;
+    // SAFETY: the call is synchronous, and reads only `parameters`, whose size it is given.
+    unsafe {
+        WSAIoctl(
+            socket.as_raw_socket() as _,
+            SIO_TCP_INITIAL_RTO,
+            (&raw const parameters).cast(),
+            size_of_val(&parameters) as u32,
+            null_mut(),
+            0,
+            &mut returned,
+            null_mut(),
+            None,
+        );
+    }
 }
 
 /// Only the socket's own thread writes.

@@ -89,7 +89,7 @@ def _add_system_cas(context: ssl.SSLContext) -> None:
 def connect(scheme: str, host: str, port: int, timeout_s: float | None) -> socket.socket:
     """Connect by TCP, or to the Unix socket at the path `host`, without TLS. Raises OSError."""
     if not scheme.startswith("unix"):
-        made = socket.create_connection((host or "localhost", port), timeout_s)
+        made = net.connect(host or "localhost", port, timeout_s)
         made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return made
     made = net.unix_socket()

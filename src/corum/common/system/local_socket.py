@@ -80,7 +80,7 @@ def connect(path: Path, timeout_s: float) -> socket.socket:
             if len(address := path.read_bytes()) != _ADDRESS.size:
                 raise ConnectionRefusedError
             port, secret = _ADDRESS.unpack(address)
-            link = on_failure.enter_context(socket.create_connection((_LOOPBACK, port), timeout_s))
+            link = on_failure.enter_context(net.connect(_LOOPBACK, port, timeout_s))
             link.sendall(secret)
         else:
             name = os.path.realpath(path)

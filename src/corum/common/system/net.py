@@ -7,7 +7,7 @@ import select
 import socket
 import struct
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from corum.common import system
@@ -32,6 +32,30 @@ def unix_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
     if sys.platform == "win32":
         raise features.Unsupported("Unix sockets need Linux or macOS")
     return socket.socket(socket.AF_UNIX, kind)
+
+
+def connect(host: str, port: int, timeout_s: float | None) -> socket.socket:
+    """Connect by TCP. Windows would report a closed port of this machine only after 2 s."""
+    if sys.platform != "win32":
+        return socket.create_connection((host, port), timeout_s)
+    import ipaddress
+
+    from corum.common.system import windows
+
+    failure = OSError(f"{host} has no address")
+    for family, kind, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        try:
+            with ExitStack() as on_failure:
+                link = on_failure.enter_context(socket.socket(family, kind))
+                link.settimeout(timeout_s)
+                if ipaddress.ip_address(address[0]).is_loopback:
+                    windows.refuse_at_once(link.fileno())
+                link.connect(address)
+                on_failure.pop_all()
+                return link
+        except OSError as error:
+            failure = error
+    raise failure
 
 
 def allow_rebinding(listener: socket.socket) -> None:

@@ -46,10 +46,14 @@ _CURRENT_PROCESS_TOKEN: Final = HANDLE(-4)
 _TOKEN_USER: Final = 1
 _EVENT_MODIFY_STATE: Final = 2
 _INFINITE: Final = DWORD(-1)
+_SIO_TCP_INITIAL_RTO: Final = DWORD(0x9800_0011)
+_NO_SYN_RETRANSMISSIONS: Final = b"\xff\xff\xfe\x00"
+"""TCP_INITIAL_RTO_PARAMETERS: the system's round-trip time, no repeats, and padding."""
 
 # Not `ctypes.windll`, whose result types all libraries of the process share.
 _kernel: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 _security: Final = ctypes.WinDLL("advapi32", use_last_error=True)
+_sockets: Final = ctypes.WinDLL("ws2_32")
 for _function in (_kernel.CreateFileW, _kernel.CreateEventW, _kernel.OpenEventW):
     _function.restype = ctypes.c_ssize_t
 
@@ -163,3 +167,10 @@ def set_event(name: str) -> bool:
         return bool(_kernel.SetEvent(handle))
     finally:
         _kernel.CloseHandle(handle)
+
+
+def refuse_at_once(socket_handle: int) -> None:
+    """Keep a connect from repeating a SYN that got a reset. As in Go, a failure is ignored."""
+    given = _NO_SYN_RETRANSMISSIONS
+    words = (_SIO_TCP_INITIAL_RTO, given, len(given), None, 0, byref(DWORD()), None, None)
+    _sockets.WSAIoctl(HANDLE(socket_handle), *words)
