@@ -15,8 +15,19 @@ from functools import cache
 TYPE_CHECKING: bool = False  # see `corum.common.hints`
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
-    from typing import Final
+    from typing import Final, Protocol
 
+    class OneFile(Protocol):
+        """`Importer` in tools/archive_files/one_file.py."""
+
+        has_compiled_modules: bool
+
+        def get_data(self, path: str) -> bytes: ...
+        def list_files(self, folder: str) -> list[str]: ...
+
+
+ONE_FILE: Final[OneFile | None] = getattr(sys, "one_file", None)
+"""The importer, if this process runs from a command of the Linux archives (decision 22)."""
 PACKAGE: Final = os.path.dirname(__file__)
 FOLDER: Final = os.path.join(PACKAGE, "_compiled", extension_suffixes()[0].split(".")[1])
 """Named after the interpreter's ABI, such as cpython-311-x86_64-linux-gnu."""
@@ -46,7 +57,9 @@ def is_current(folder: str) -> bool:
 def is_used() -> bool:
     """Whether this process runs the compiled form."""
     switch = os.environ.get("CORUM_INTERPRETED", "").strip().lower()
-    return switch in ("", "0", "false", "no", "off") and is_current(FOLDER)
+    if switch not in ("", "0", "false", "no", "off"):
+        return False
+    return ONE_FILE.has_compiled_modules if ONE_FILE else is_current(FOLDER)
 
 
 class Finder:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 from importlib import import_module
 
-from corum import config
+from corum import config, native
 from corum.cli import stdio
 from corum.common.system import features
 from corum.common.system.own_process import rename_process
@@ -35,10 +35,11 @@ def main(
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)
         return 1
     if argv is None:  # scripts find a member with `pidof etcd`
-        is_script = os.path.basename(sys.argv[0]) == "etcd"
+        is_script = os.path.basename(sys.argv[0]) == "etcd" or sys.argv[0] == sys.executable
         rename_process([sys.argv[0] if is_script else "etcd", *words])
     elif os.path.basename(sys.argv[0]) == "corum":  # `corum run` and `corum member run`
-        rename_process(["etcd", *sys.argv])
+        # One file's line has no interpreter, whose place a further word could take.
+        rename_process(["etcd", *(sys.argv[1:] if native.ONE_FILE else sys.argv)])
     if words[:1] in (["gateway"], ["grpc-proxy"]):
         from corum.cli import proxies
 

@@ -9,4 +9,5 @@ the logs advise. `steps` is work that can pause.
 `progress` reports long work, and `retry` waits for what is not possible yet.
 `probe_read` is the request with which clients probe a member. `presented` is the record of
 the certificates that clients use.
+`package` reads corum's own files, and `installation` knows where they are.
 """

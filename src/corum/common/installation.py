@@ -6,6 +6,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from corum import native
+
 SERVICE: Final = Path("/opt/corum/current")
 """Where the archive's install-service puts its folder."""
 PACKAGE_MANUAL: Final = Path("/usr/share/doc/corum")
@@ -14,6 +16,9 @@ PACKAGE_MANUAL: Final = Path("/usr/share/doc/corum")
 
 def archive() -> Path | None:
     """Return the folder of the archive that this process runs from."""
+    if native.ONE_FILE:
+        folder = Path(sys.executable).parent
+        return folder if (folder / "install-service").exists() else None
     runtime = Path(sys.prefix)
     return runtime.parent if (runtime / "commands/corum").exists() else None
 

@@ -6,12 +6,13 @@ and it registers its files in the one default pool of the process.
 
 from __future__ import annotations
 
-import os.path
+import os
 import sys
 from collections.abc import Callable
 from functools import cache
 from types import ModuleType
 
+from corum.common import package
 from corum.common.hints import Any
 from corum.pb import wire
 
@@ -29,8 +30,7 @@ _classes: dict[str, Any] = {}
 def file_protos() -> dict[str, bytes]:
     """Every file of `protos/` as a serialized FileDescriptorProto, by name ("rpc.proto")."""
     # Use os.path, because importing pathlib would add 10 ms to every command's start.
-    with open(os.path.join(os.path.dirname(__file__), "descriptors.binpb"), "rb") as file:
-        data = file.read()
+    data = package.read(os.path.join(os.path.dirname(__file__), "descriptors.binpb"))
     files = [data[start:end] for _, _, start, end in wire.fields(data)]
     return {_strings(file, _NAME)[0]: file for file in files}
 

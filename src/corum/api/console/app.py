@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.api.http.rules import NOSNIFF, Answer, Headers, moved, not_found, wrong_verb
+from corum.common import package
 from corum.common.values import value
 
 PREFIX: Final = "/console"
@@ -102,7 +103,9 @@ def _source(url: str) -> str:
 @cache
 def _names() -> frozenset[str]:
     """Return the names of the console's files. Requests can open no other file."""
-    return frozenset(path.name for path in STATIC.iterdir() if path.suffix in _TYPES)
+    return frozenset(
+        name for name in package.list_files(str(STATIC)) if Path(name).suffix in _TYPES
+    )
 
 
 def _file(name: str) -> File | None:
@@ -111,7 +114,7 @@ def _file(name: str) -> File | None:
 
 @cache
 def _read(name: str) -> File:
-    plain = (STATIC / name).read_bytes()
+    plain = package.read(str(STATIC / name))
     packed = gzip.compress(plain, mtime=0)
     # weak, because it is the same for the compressed and the plain file
     etag = f'W/"{sha256(plain).hexdigest()[:32]}"'

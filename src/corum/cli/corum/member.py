@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
+from corum import native
 from corum.cli.corum.connection import cluster_options, connection_of, current_home, member_options
 from corum.cli.corum.home_commands import plain_errors
 from corum.cli.corum.long_help import LongHelp
 from corum.cli.corum.options import moment
 from corum.client.options import DEFAULT_ENDPOINT, Options
+from corum.common import package
 from corum.common.system.own_process import rename_process
 
 if TYPE_CHECKING:
@@ -154,10 +156,12 @@ def _become_etcd(
         return 1
     promotes &= "auto-promote" not in config.given
     login = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("ETCDCTL_")}
-    faults.offer_restart([sys.executable, *sys.orig_argv[1:]], login)
+    faults.offer_restart([package.python(), *sys.orig_argv[1:]], login)
     if not config.config_file:
         script = Path(sys.argv[0]).resolve().with_name("etcd")
-        program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
+        program = [package.python(), "-P", "-m", etcd.__name__]
+        if script.is_file() and not native.ONE_FILE:  # there, it may be Go's or another release's
+            program = [str(script)]
         if promotes:
             program.append("--auto-promote")
         os.execv(program[0], [*program, *flags])

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from corum.common import system
+from corum.common import package, system
 
 if sys.platform == "win32":
     import psutil
@@ -64,7 +64,7 @@ def start(
 
 def start_detached_python(arguments: Sequence[str]) -> Child:
     """Start a Python without packages that reads a pipe, and that the terminal's signals spare."""
-    python, flags = sys.executable, 0
+    python, flags = package.python(), 0
     if sys.platform == "win32":
         python, flags = _base_python(), subprocess.DETACHED_PROCESS
     return subprocess.Popen(

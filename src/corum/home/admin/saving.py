@@ -9,7 +9,6 @@ import hashlib
 import math
 import os
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from typing import Final
@@ -19,6 +18,7 @@ import msgspec
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import Options
+from corum.common import package
 from corum.common.values import value
 from corum.home.admin.roster_client import Manager
 from corum.home.files import derived
@@ -131,7 +131,7 @@ def _own_agent(place: Place) -> AgentStatus:
 
 def _probe(home: Home, environment: dict[str, str]) -> str:
     """A process of its own can be ended when a store hangs, and gives its memory back."""
-    command = [sys.executable, "-P", "-m", "corum.home", "store-probe", str(home.path)]
+    command = [package.python(), "-P", "-m", "corum.home", "store-probe", str(home.path)]
     try:
         done = subprocess.run(
             command,

@@ -6,9 +6,9 @@ They share a process, and a shell restarts it, because each further Python takes
 from __future__ import annotations
 
 import os
-import sys
 from typing import Final
 
+from corum.common import package
 from corum.home.files import layout
 from corum.home.files.layout import Home
 
@@ -27,11 +27,16 @@ def start(home: Home) -> None:
     """Start the process. A pipe ties it to this one, also across an exec."""
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)
-    actions = [(os.POSIX_SPAWN_DUP2, reader, 0), (os.POSIX_SPAWN_CLOSE, writer)]
+    actions: list[tuple[int | str, ...]] = [(os.POSIX_SPAWN_DUP2, reader, 0)]
+    actions.append((os.POSIX_SPAWN_CLOSE, writer))
     foreign = ("ETCD", "NOTIFY_SOCKET", layout.VARIABLE, "CORUM_BACKUP")
     variables = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
     variables.setdefault("MALLOC_ARENA_MAX", "1")  # glibc would keep free memory for each thread
-    python = (sys.executable, "-P", "-m", "corum.home", "steward", str(home.path))
+    program = package.python()
+    if program == package.OWN_FILE:  # to the shell, that path means the shell
+        actions.append((os.POSIX_SPAWN_OPEN, 3, program, os.O_RDONLY, 0))
+        program = "/proc/self/fd/3"
+    python = (program, "-P", "-m", "corum.home", "steward", str(home.path))
     argv = ["sh", "-c", _RESTARTING, "sh", *python]
     os.posix_spawn("/bin/sh", argv, variables, file_actions=actions)
     os.close(reader)

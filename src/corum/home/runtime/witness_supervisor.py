@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from corum.common import package
 from corum.home.files.layout import Home
 from corum.home.files.roster_file import RosterFile
 from corum.home.runtime.companions import RESTART_S
@@ -74,7 +74,7 @@ class Supervisor:
         if agent.is_running(self._home) or (has_failed and time.monotonic() < self._retry_s):
             return
         self._retry_s = time.monotonic() + RESTART_S
-        command = [sys.executable, "-P", "-m", "corum.home", "witness", str(self._home.path)]
+        command = [package.python(), "-P", "-m", "corum.home", "witness", str(self._home.path)]
         self._child = subprocess.Popen(command, env=self._environment)
 
     def _state(self, status: Status | None) -> str:
