@@ -35,19 +35,37 @@ with corum.Member(sys.argv[1] + ".member"):
 OWN_SEMAPHORES = ("unshare", "--mount", "sh", "-ec", 'mount -t tmpfs shm /dev/shm; exec "$@"', "sh")
 
 
-def install_lmdb_with_semaphores(folder: Path) -> None:
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """For PYTHONPATH: LMDB with named semaphores, and the branches for macOS."""
+    if os.getuid() != 0:
+        missing("root")
+    folder = tmp_path_factory.mktemp("site")
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-cache-dir", "--no-binary=lmdb"]
     wanted = [f"--target={folder}", f"lmdb=={importlib.metadata.version('lmdb')}"]
     flags = {"CFLAGS": "-O1 -DMDB_USE_POSIX_SEM=1 -DMDB_USE_ROBUST=0"}
     subprocess.run([*pip, *wanted], env=os.environ | flags, check=True)
+    (folder / "sitecustomize.py").write_text(AT_START)
+    return folder
 
 
-def test_the_tests_for_a_mac_pass_with_its_branches_pages_and_locks(tmp_path: Path) -> None:
-    if os.getuid() != 0:
-        missing("root")
-    site = tmp_path / "site"
-    install_lmdb_with_semaphores(site)
-    (site / "sitecustomize.py").write_text(AT_START)
+@pytest.mark.parametrize("end", ["cluster.close()", "os.kill(os.getpid(), 9)"])
+@pytest.mark.parametrize("directory", [None, "kept"])
+def test_a_local_cluster_leaves_no_semaphore(
+    site: Path, tmp_path: Path, directory: str | None, end: str
+) -> None:
+    """The system has 10,000 names for them until its next boot."""
+    program = f"import corum, os; cluster = corum.LocalCluster(1, directory={directory!r})\n"
+    program += f"cluster.start(); assert os.listdir('/dev/shm'); print('served', flush=True); {end}"
+    script = '"$@"; for _ in $(seq 300); do [ "$(ls /dev/shm)" ] || exit 0; sleep 0.1; done; exit 1'
+    words = [*OWN_SEMAPHORES, "sh", "-c", script, "sh", sys.executable, "-c", program]
+    variables = os.environ | {"PYTHONPATH": str(site)}
+    assert subprocess.check_output(words, cwd=tmp_path, env=variables) == b"served\n"
+
+
+def test_the_tests_for_a_mac_pass_with_its_branches_pages_and_locks(
+    site: Path, tmp_path: Path
+) -> None:
     variables = with_pages(16, tmp_path) | {"PYTHONPATH": str(site), "CORUM_INTERPRETED": "1"}
     python, options = (*OWN_SEMAPHORES, sys.executable), {"env": variables, "cwd": REPOSITORY}
     describe = [*python, "-c", PAGE_SIZE + DESCRIBE, tmp_path / "db"]

@@ -74,7 +74,7 @@ class LocalCluster:
         members_now = self.members  # capturing `self` would prevent garbage collection
         self._wants_relays = relayed
         self._network = Relays(lambda: _processes(members_now)) if relayed and can_tell() else None
-        self._reaper = Reaper(self.directory if self._is_temporary else None)
+        self._reaper = Reaper(self.directory, deletes=self._is_temporary)
         self._finalizer = weakref.finalize(
             self, _clean_up, os.getpid(), self.members, self._network, self._reaper
         )

@@ -1,9 +1,10 @@
-"""The program of `cluster.reaper`. It runs as a script, with only the standard library.
+"""The program of `cluster.reaper`. It runs as a script, without `site`.
 
-It reads process ids until its input ends. Then it kills those processes, and deletes the folder
-that its argument names, if any.
+It reads process ids until its input ends. Then it kills those processes, and cleans up. Its
+arguments are the cluster's folder, "delete" or "keep", and the folder that has the package `lmdb`.
 """
 
+import glob
 import os
 import signal
 import sys
@@ -12,6 +13,7 @@ from contextlib import suppress
 
 DELETE_ATTEMPTS = 20
 DELETE_PAUSE_S = 0.05
+EXIT_WAIT_S = 2.0
 
 if sys.platform == "win32":
     import _winapi
@@ -63,6 +65,26 @@ else:
             self._send(signal.SIGKILL)
 
 
+def _await_exits(held: list[_Held]) -> None:
+    end_s = time.monotonic() + EXIT_WAIT_S
+    while (held := [one for one in held if not one.release_if_gone()]) and time.monotonic() < end_s:
+        time.sleep(DELETE_PAUSE_S)
+
+
+def _release_locks(folder: str, packages: str) -> None:
+    """Open and close each database, because its last user removes LMDB's named semaphores.
+
+    macOS would keep those of a killed member until its next boot, and has only 10,000.
+    """
+    sys.path.append(packages)
+    for lock in glob.glob("*/member/snap/*-lock", root_dir=folder):
+        with suppress(Exception):  # a damaged database must not keep the folder from being deleted
+            import lmdb
+
+            database = os.path.join(folder, lock.removesuffix("-lock"))
+            lmdb.open(database, subdir=False, readonly=True, create=False).close()
+
+
 def _delete(folder: str) -> None:
     import shutil
 
@@ -73,7 +95,7 @@ def _delete(folder: str) -> None:
         time.sleep(DELETE_PAUSE_S)
 
 
-def main() -> None:
+def main(folder: str, fate: str, packages: str) -> None:
     held: list[_Held] = []
     for line in sys.stdin:
         held = [process for process in held if not process.release_if_gone()]
@@ -82,9 +104,12 @@ def main() -> None:
     for process in held:
         with suppress(OSError):
             process.kill()
-    for folder in sys.argv[1:]:
+    if sys.platform != "win32":
+        _await_exits(held)
+        _release_locks(folder, packages)
+    if fate == "delete":
         _delete(folder)
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])
