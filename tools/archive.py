@@ -1,29 +1,27 @@
 """Make an archive that brings its own Python: `python tools/archive.py WHEEL` writes it into dist/.
 
-As in etcd's archives, the commands are at the top of its one folder. runtime/ holds conda-forge's
-Python, which is built with profiles and link-time optimisation, and corum with all extras. A
-`System` does the steps that differ between operating systems (decision 22).
+As in etcd's archives, the commands are at the top of its one folder. runtime/ gets conda-forge's
+Python, which is built with profiles and link-time optimisation, and corum with all extras. On
+Linux, that folder is then packed into the commands. A `System` does the steps that differ between
+operating systems (decision 22).
 """
 
 from __future__ import annotations
 
 import argparse
 import hashlib
-import importlib.metadata
 import json
 import os
+import runpy
 import shutil
-import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
 import archive_licenses
 import archive_windows
-import cross
 import debian_package
 from archive_linux import Linux
 from archive_macos import PROCESSORS, MacOS
@@ -31,7 +29,6 @@ from corum.api.http import openapi
 from steps import ROOT, StepFailed
 
 PYTHON: Final = "3.11"
-COMMANDS: Final = ("etcd", "etcdctl", "etcdutl", "corum")
 UNUSED: Final = (
     *("site-packages", "__pycache__", "config-*", "ensurepip", "venv", "lib2to3", "distutils"),
     *("test", "_test*", "_ctypes_test*", "xx*", "_xx*", "pydoc_data", "*.orig"),
@@ -39,15 +36,6 @@ UNUSED: Final = (
     *("nis.*", "_crypt.*"),
 )
 """The parts of Python's library that are left out, and with them the libraries that they link."""
-SCRIPT: Final = """\
-import sys
-
-from {module} import {function}
-
-sys.argv[0] = __file__[: -len("runtime/commands/{name}")] + "{name}"
-sys.exit({function}())
-"""
-"""What a launcher runs. The commands find each other beside `sys.argv[0]`."""
 
 
 class System(Protocol):
@@ -67,8 +55,8 @@ class System(Protocol):
     def add_binaries(self, python: Path, runtime: Path) -> None:
         """Add the interpreter, and the shared libraries that the files in `runtime` need."""
 
-    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
-        """Add a launcher for each script in runtime/commands, and the service if there is one."""
+    def add_commands(self, top: Path) -> None:
+        """Add the commands with their bytecode, and the service if there is one."""
 
     def pack(self, top: Path, out: Path) -> Path:
         """Write the archive into `out`, and return its path."""
@@ -98,39 +86,26 @@ def build(wheel: Path, out: Path, python: str | None = None) -> Path:
         library = top / "runtime" / system.library
         site = library / "site-packages"
         shutil.copytree(fetched / system.library, library, ignore=shutil.ignore_patterns(*UNUSED))
-        shutil.copy(ROOT / "tools/archive_files/sitecustomize.py", library)
         for needed in system.fetch_wheels(wheel, Path(folder)):
             with zipfile.ZipFile(needed) as files:
                 files.extractall(site)
         _keep_compiled_modules(site, python)
         system.add_binaries(fetched, top / "runtime")
-        _add_scripts(top / "runtime/commands", site)
-        system.add_commands(top, COMMANDS)
-        _add_documents(top)
         archive_licenses.add(top, fetched, site)
+        system.add_commands(top)
+        _add_documents(top)
         (top / "RELEASE").write_text(f"{version}-{_digest(top)}\n")
-        _add_bytecode(top, library, python)
         return system.pack(top, out)
 
 
 def _keep_compiled_modules(site: Path, python: str) -> None:
-    """Delete those of other Pythons."""
+    """Delete those of other Pythons or other sources. One file cannot check that at its start."""
+    is_current = runpy.run_path(str(site / "corum/native.py"))["is_current"]
     for folder in site.glob("corum/_compiled/*"):
-        if folder.name.split("-")[1] != python.replace(".", ""):
+        if folder.name.split("-")[1] != python.replace(".", "") or not is_current(folder):
             shutil.rmtree(folder)
     if not any(site.glob("corum/_compiled/*")):
         print(f"  runs interpreted: the wheel is not compiled for Python {python}", file=sys.stderr)
-
-
-def _add_scripts(folder: Path, site: Path) -> None:
-    folder.mkdir()
-    (info,) = site.glob("corum-*.dist-info")
-    entries = importlib.metadata.PathDistribution(info).entry_points
-    for name in COMMANDS:
-        entry = entries[name]
-        (folder / name).write_text(
-            SCRIPT.format(name=name, module=entry.module, function=entry.attr)
-        )
 
 
 def _add_documents(top: Path) -> None:
@@ -147,17 +122,6 @@ def _digest(top: Path) -> str:
         digest.update(os.fsencode(file.relative_to(top)))
         digest.update(file.read_bytes())
     return digest.hexdigest()[:8]
-
-
-def _add_bytecode(top: Path, library: Path, python: str) -> None:
-    """Without it, each start from a read-only folder would compile the modules again.
-
-    It is the same on all systems. It does not depend on the files' times, which a copy changes.
-    """
-    own = cross.own_python(python)
-    options = ["-q", "-j0", "--invalidation-mode=unchecked-hash", "-s", top]
-    options += ["-x", "/pygments/lexers/"]  # a megabyte that rich requires, and corum never imports
-    subprocess.run([own, "-I", "-m", "compileall", *options, library], check=True)
 
 
 def main() -> None:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import archive_unix
 import cross
 import debian_package
+from archive_folder import COMMANDS
+from archive_one_file import Packer
 from archive_unix import INSTALLED, RELOCATED, SOURCES
 from debian_package import ARCHITECTURES, GLIBC_MINOR_MAX
 from steps import StepFailed, conda
@@ -19,6 +21,17 @@ from steps import StepFailed, conda
 GLIBC: Final = re.compile(r"(lib(c|m|dl|rt|util|pthread)|ld-linux-[\w-]+)\.so\.\d")
 SQLITE: Final = {"x86_64": "3.54.1=h0737f62_100", "aarch64": "3.51.2=h022381a_0"}
 """conda-forge's builds that do not link ICU, whose tables would be too large to ship."""
+LIBSTDCXX: Final = "libstdc++.so.6"
+"""protobuf links these 3 MB without using a symbol. A used one would show by its version."""
+NEVER_IMPORTED: Final = ("pygments", "markdown_it", "mdurl", "cffi", "pycparser")
+"""Packages that corum's dependencies require, for features that corum does not use."""
+NOT_FOR_CLIENTS: Final = (
+    *("obstore/*", "cryptography/*", "_cffi_backend.*", "jwt/*", "jinja2/*", "markupsafe/*"),
+    *("click/*", "sqlite3/*", "_sqlite3.*", "_codecs_*", "unittest/*", "multiprocessing/*"),
+    *("xml*", "pyexpat.*", "_elementtree.*", "corum/api/console/static/*", "corum/cli/corum/*"),
+    *(f"corum/{name}/*" for name in ("apps", "home", "moving", "witness", "stores", "sim")),
+)
+"""What `etcdctl` and `etcdutl` never import. import-linter checks that for corum's packages."""
 UNIT_MARK: Final = "# Written by corum's install-service. To change it, use `systemctl edit`.\n"
 
 
@@ -31,25 +44,27 @@ class Linux:
         self._machine = machine
         self._python = python
         self._platform = cross.conda_platform(machine)
+        self._needs: dict[Path, set[str]] = {}
 
     def fetch_python(self) -> Path:
         folder = cross.FOLDER / f"runtime-{self._python}-{self._machine}"
         packages = [f"python={self._python}", f"libsqlite={SQLITE[self._machine]}"]
-        packages.append("libstdcxx")  # protobuf links it
+        packages.append("libstdcxx")  # in case a wheel uses it
         return conda(folder, f"--platform={self._platform}", RELOCATED, "--no-pyc", *packages)
 
     def fetch_wheels(self, wheel: Path, folder: Path) -> list[Path]:
         return debian_package.download(wheel, self._machine, folder, [self._python])
 
     def add_binaries(self, python: Path, runtime: Path) -> None:
-        """The interpreter's RPATH is runtime/lib, which also serves every module that it loads."""
-        (runtime / "bin").mkdir()
-        interpreter = Path(shutil.copy(python / f"bin/python{self._python}", runtime / "bin"))
-        files = [interpreter, *runtime.rglob("*.so"), *runtime.rglob("*.so.*")]
+        shutil.copy(python / f"lib/libpython{self._python}.so.1.0", runtime / "lib")
+        for name in NEVER_IMPORTED:
+            shutil.rmtree(runtime / self.library / "site-packages" / name)
+        files = [*runtime.rglob("*.so"), *runtime.rglob("*.so.*")]
         present = {file.name for file in files}
         while files:
             file = files.pop()
-            for name in self._libraries_of(file) - present:
+            self._needs[file] = self._libraries_of(file)
+            for name in self._needs[file] - present:
                 if not (python / "lib" / name).exists():
                     raise StepFailed(f"{file.name} needs {name}, which the archive's Python lacks.")
                 files.append(Path(shutil.copy(python / "lib" / name, runtime / "lib")))
@@ -57,12 +72,20 @@ class Linux:
             self._binutil("strip", "--strip-unneeded", file)
 
     def _libraries_of(self, file: Path) -> set[str]:
-        """Return what a binary links beside glibc. Raises StepFailed if it needs a newer glibc."""
+        """Return what a binary links beside glibc. Raises StepFailed if one file cannot run it."""
         listing = self._binutil("readelf", "--wide", "--dynamic", "--version-info", file)
         minor = max(map(int, re.findall(r"Name: GLIBC_2\.(\d+)", listing)), default=0)
         if minor > GLIBC_MINOR_MAX:
             raise StepFailed(f"{file.name} needs glibc 2.{minor}, not 2.{GLIBC_MINOR_MAX}.")
+        if "TEXTREL" in listing:
+            raise StepFailed(f"{file.name} relocates read-only pages, so they cannot be shared.")
+        if not file.name.endswith(".so") and f"soname: [{file.name}]" not in listing:
+            raise StepFailed(f"{file.name} has another SONAME, so glibc would not know its copy.")
         needed = re.findall(r"\(NEEDED\).*\[(.*)\]", listing)
+        if LIBSTDCXX in needed and f"File: {LIBSTDCXX}" not in listing:
+            patchelf = conda(cross.FOLDER / "patchelf", "patchelf") / "bin/patchelf"
+            subprocess.run([patchelf, "--remove-needed", LIBSTDCXX, file], check=True)
+            needed.remove(LIBSTDCXX)
         return {name for name in needed if not GLIBC.fullmatch(name)}
 
     def _binutil(self, name: str, *words: str | Path) -> str:
@@ -70,9 +93,15 @@ class Linux:
         program = tools / f"bin/{self._machine}-conda-linux-gnu-{name}"
         return subprocess.check_output([program, *words], env={"LC_ALL": "C"}, text=True)
 
-    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
-        target = f"{self._machine}-linux-gnu.2.{GLIBC_MINOR_MAX}"
-        archive_unix.add_launchers(top, commands, self._python, target)
+    def add_commands(self, top: Path) -> None:
+        packer = Packer(top / "runtime", self._python, self._needs)
+        headers = self.fetch_python() / f"include/python{self._python}"
+        packer.compile(headers, f"{self._machine}-linux-gnu.2.{GLIBC_MINOR_MAX}")
+        packer.write(top / "etcd", ["etcd", "corum"])
+        (top / "corum").hardlink_to(top / "etcd")
+        packer.write(top / "etcdctl", ["etcdctl"], [*NOT_FOR_CLIENTS, "corum/_compiled/*"])
+        packer.write(top / "etcdutl", ["etcdutl"], NOT_FOR_CLIENTS)
+        shutil.rmtree(top / "runtime")
         add_service(top)
 
     def pack(self, top: Path, out: Path) -> Path:
@@ -86,6 +115,10 @@ def add_service(top: Path) -> None:
     folder.mkdir()
     for name in ("claim-disk", "default"):
         shutil.copy(debian_package.SOURCES / name, folder)
+    sums = {name: hashlib.sha256((top / name).read_bytes()) for name in COMMANDS}
+    (folder / "SHA256SUMS").write_text(
+        "".join(f"{sums[name].hexdigest()}  {name}\n" for name in sums)
+    )
     for unit in (
         *debian_package.SOURCES.glob("*.service"),
         *debian_package.SOURCES.glob("*.timer"),

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+import stat
 import subprocess
-from collections.abc import Sequence
+import sys
+import zipfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import archive_folder
 import archive_unix
 import cross
 import wheels
-from archive_unix import RELOCATED
+from archive_unix import RELOCATED, SOURCES
 from steps import StepFailed, conda
 
 OLDEST: Final = "11.0"
@@ -76,12 +80,39 @@ class MacOS:
             if len(_cctool("*-lipo", "-archs", file).split()) > 1:
                 _cctool("*-lipo", file, "-thin", self._machine, "-output", file)
 
-    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
+    def add_commands(self, top: Path) -> None:
+        """Compile the launcher once for each command, and once as runtime/bin/python3."""
+        archive_folder.prepare(top, self.library, self._python)
         target = f"{self._processor.zig_name}-macos.{OLDEST}"
-        archive_unix.add_launchers(top, commands, self._python, target)
+        for command in ("", *archive_folder.COMMANDS):
+            names = {"PYTHON": f"python{self._python}", "FOLDER": top.name, "COMMAND": command}
+            words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", target]
+            words += [f'-D{name}="{text}"' for name, text in names.items()]
+            file = top / (command or "runtime/bin/python3")
+            subprocess.run([*words, SOURCES / "launcher_macos.c", "-o", file], check=True)
+        for command in archive_folder.COMMANDS:
+            (top / "runtime/bin" / command).symlink_to(f"../../{command}")  # as in a venv
 
     def pack(self, top: Path, out: Path) -> Path:
+        """Also write a zip, which is what etcd's guide for macOS unpacks."""
+        write_zip(top, out / f"{top.name}.zip")
         return archive_unix.pack(top, out)
+
+
+def write_zip(top: Path, path: Path) -> None:
+    """Keep the links and the permission to run, as `unzip` and the Finder restore them."""
+    with zipfile.ZipFile(path, "w") as archive:
+        for file in sorted(top.rglob("*")):
+            entry = zipfile.ZipInfo.from_file(
+                file, file.relative_to(top.parent), strict_timestamps=False
+            )
+            if file.is_symlink():
+                entry.external_attr = (stat.S_IFLNK | 0o755) << 16
+                archive.writestr(entry, os.readlink(file))
+            elif file.is_file():
+                mode = 0o755 if file.stat().st_mode & 0o100 else 0o644
+                entry.external_attr = (stat.S_IFREG | mode) << 16
+                archive.writestr(entry, file.read_bytes(), zipfile.ZIP_DEFLATED)
 
 
 def _libraries_of(file: Path) -> list[str]:

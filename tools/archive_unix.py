@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import tarfile
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,22 +15,13 @@ RELOCATED: Final = f"--relocate-prefix={INSTALLED}/runtime"
 """For micromamba. OpenSSL reads its settings and CAs below the prefix, so root must own that."""
 
 
-def add_launchers(top: Path, commands: Sequence[str], python: str, target: str) -> None:
-    """Compile runtime/bin/python3 and the commands. `target` is Zig's name of the system."""
-    for command in ("", *commands):
-        names = {"PYTHON": f"python{python}", "FOLDER": top.name, "COMMAND": command}
-        words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", target]
-        words += [f'-D{name}="{text}"' for name, text in names.items()]
-        file = top / (command or "runtime/bin/python3")
-        subprocess.run([*words, SOURCES / "launcher.c", "-o", file], check=True)
-    for command in commands:
-        (top / "runtime/bin" / command).symlink_to(f"../../{command}")  # as in a venv
-
-
 def pack(top: Path, out: Path) -> Path:
     path = out / f"{top.name}.tar.gz"
     with tarfile.open(path, "w:gz", compresslevel=6) as archive:
-        archive.add(top, top.name, filter=_readable_by_all)
+        archive.add(top, top.name, recursive=False, filter=_readable_by_all)
+        # Of two hard links, `tar` extracts only the first by its name. Scripts ask for `etcd`.
+        for entry in sorted(top.iterdir(), key=lambda one: (one.name != "etcd", one)):
+            archive.add(entry, f"{top.name}/{entry.name}", filter=_readable_by_all)
     return path
 
 

@@ -6,10 +6,10 @@ import shutil
 import subprocess
 import sys
 import zipfile
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+import archive_folder
 import cross
 import wheels
 from steps import ROOT, StepFailed, conda
@@ -63,9 +63,10 @@ class Windows:
                 present.add(name)
         (runtime / self._dll).with_suffix("._pth").write_text("DLLs\nLib\nimport site\n")
 
-    def add_commands(self, top: Path, commands: Sequence[str]) -> None:
+    def add_commands(self, top: Path) -> None:
+        archive_folder.prepare(top, self.library, self._python)
         source = ROOT / "tools/archive_files/launcher_windows.c"
-        for command in commands:
+        for command in archive_folder.COMMANDS:
             names = [f'-DPYTHON="{self._dll}"', f'-DCOMMAND="{command}"']
             compile_c(source, top / f"{command}.exe", "-municode", *names)
 

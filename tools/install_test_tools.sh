@@ -15,7 +15,7 @@ debian=(
   rsync
   strace
 )
-if [ "${1:-}" = --release ]; then debian+=(buildah debootstrap openssh-client wine wine64); fi
+if [ "${1:-}" = --release ]; then debian+=(buildah debootstrap openssh-client unzip wine wine64); fi
 conda=(
   actionlint
   kubernetes-client

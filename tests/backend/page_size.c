@@ -5,10 +5,14 @@
 #include <string.h>
 #include <unistd.h>
 
+#ifndef CALLER /* a part of the path of the file that is told */
+#define CALLER "/lmdb/"
+#endif
+
 long sysconf(int name) {
     Dl_info from;
     if (name == _SC_PAGESIZE && dladdr(__builtin_return_address(0), &from) &&
-        strstr(from.dli_fname, "/lmdb/"))
+        strstr(from.dli_fname, CALLER))
         return PAGE_BYTES;
     long (*next)(int) = dlsym(RTLD_NEXT, "sysconf");
     return next(name);

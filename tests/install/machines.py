@@ -81,8 +81,8 @@ def in_network_of(pid: int) -> Iterator[None]:
             assert enter(own.fileno(), 0) == 0
 
 
-def package_of(checkout: Path, out: Path) -> Path:
-    """Make a checkout's Debian package with its own tool, from what `make build` has built."""
+def _wheel_of(checkout: Path, out: Path) -> Path:
+    """Make a wheel from what `make build` has built."""
     (info,) = checkout.glob(".venv/lib/python*/site-packages/corum-*.dist-info")
     wheel = out / f"{info.stem}-cp311-abi3-manylinux_2_28_{os.uname().machine}.whl"
     with zipfile.ZipFile(wheel, "w") as archive:
@@ -90,5 +90,19 @@ def package_of(checkout: Path, out: Path) -> Path:
             for file in folder.rglob("*"):
                 if "__pycache__" not in file.parts:
                     archive.write(file, file.relative_to(folder.parent))
+    return wheel
+
+
+def archive_of(checkout: Path, out: Path) -> Path:
+    """Make a checkout's archive with its own tool. Its extension needs this machine's glibc."""
+    minor = os.confstr("CS_GNU_LIBC_VERSION").rpartition(".")[2]
+    program = f"import archive, archive_linux as l; l.GLIBC_MINOR_MAX = {minor}; archive.main()"
+    command = [sys.executable, "-c", program, _wheel_of(checkout, out), f"--out={out}"]
+    return Path(subprocess.check_output(command, cwd=checkout / "tools", text=True).split("\n")[-2])
+
+
+def package_of(checkout: Path, out: Path) -> Path:
+    """Make a checkout's Debian package with its own tool."""
+    wheel = _wheel_of(checkout, out)
     command = [sys.executable, checkout / "tools/debian_package.py", wheel, f"--out={out}"]
     return Path(subprocess.check_output(command, text=True).strip())

@@ -42,6 +42,17 @@ with corum.Client.from_environment() as client:
 """
 
 
+def settings(machines: Machines, folder: Path) -> str:
+    """Return an ansible.cfg that reaches these machines."""
+    return (
+        f"[defaults]\nhome = {folder}/state\nremote_user = root\ntimeout = 60\n"
+        f"private_key_file = {machines.shared.parent}/key\nhost_key_checking = false\n"
+        "interpreter_python = /usr/bin/python3\n[ssh_connection]\npipelining = true\n"
+        "ssh_args = -F none -o IdentityAgent=none -o UserKnownHostsFile=/dev/null "
+        "-o ControlMaster=auto -o ControlPersist=10s -o ControlPath=%h.socket\n"
+    )
+
+
 class Playbook:
     """An operator's copy of deploy/ansible."""
 
@@ -50,13 +61,7 @@ class Playbook:
         self._folder = shutil.copytree(REPOSITORY / "deploy/ansible", folder)
         assert (folder / "inventory.yml").read_text() in PAGE
         (folder / "group_vars").mkdir()
-        (folder / "ansible.cfg").write_text(
-            f"[defaults]\nhome = {folder}/state\nremote_user = root\ntimeout = 60\n"
-            f"private_key_file = {machines.shared.parent}/key\nhost_key_checking = false\n"
-            "interpreter_python = /usr/bin/python3\n[ssh_connection]\npipelining = true\n"
-            "ssh_args = -F none -o IdentityAgent=none -o UserKnownHostsFile=/dev/null "
-            "-o ControlMaster=auto -o ControlPersist=10s -o ControlPath=%h.socket\n"
-        )
+        (folder / "ansible.cfg").write_text(settings(machines, folder))
 
     def define(self, **variables: object) -> None:
         (self._folder / "group_vars/corum.json").write_text(json.dumps(variables))

@@ -2,11 +2,12 @@
 
 import json
 import os
-import re
+import shlex
 import shutil
 import signal
 import ssl
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from corum.api.http import openapi
 from install.archives import conda, unpack
 from support import buckets, servers
 from support.certificates import Authority
-from support.installations import CLIENT_PROGRAM, output
+from support.installations import output
 from support.tools import missing
 from support.waiting import WAIT_S
 
@@ -24,19 +25,11 @@ GLIBC = ("ld-linux-*", *(f"lib{name}.so.?" for name in ("c", "m", "dl", "rt", "u
 ENTER = """
 set -e
 mount --bind -o ro "$2" "$1/the archive"
-mount -t proc proc "$1/proc"
+[ ! -d "$1/proc" ] || mount -t proc proc "$1/proc"
 mount --bind /dev/null "$1/dev/null"
 root=$1; shift 2
 exec chroot --userspec=12345:12345 "$root" "$@"
 """
-IMPORT_ALL = """
-import corum, importlib, pkgutil
-for module in pkgutil.walk_packages(corum.__path__, "corum."):
-    if not module.name.endswith(("__main__", "pytest_plugin", "system.windows")):
-        importlib.import_module(module.name)
-import bcrypt, bz2, ctypes, dns.resolver, jinja2, jwt, lzma, obstore, pyexpat, yaml._yaml
-"""
-"""The last line has what corum imports only inside functions."""
 EXIT_DURING_A_CALL = """
 import corum, socket, sys, threading, time
 
@@ -97,23 +90,26 @@ def foreign_settings(tmp_path: Path) -> dict[str, str]:
 
 
 def test_it_is_small_and_has_a_checksum(archive: Path) -> None:
-    assert archive.stat().st_size <= 45_000_000
+    assert archive.stat().st_size <= 80_000_000
     assert f"{archive.name}: OK" in output(("sha256sum", "--check", "SHA256SUMS"), archive.parent)
 
 
 def test_it_runs_optimised_and_compiled(top: Path) -> None:
     assert "optimised, compiled" in output(("./corum", "version"), top)
-    assert "--enable-optimizations" in output(("runtime/bin/python3", "-m", "sysconfig"), top)
+    assert b"--enable-optimizations" in (top / "etcd").read_bytes(), "Python's own build"
 
 
-def test_python_exits_cleanly_while_a_daemon_thread_waits_in_the_extension(top: Path) -> None:
-    assert output(("runtime/bin/python3", "-c", EXIT_DURING_A_CALL), top) == "exits\n"
+def test_python_exits_cleanly_while_a_daemon_thread_waits_in_the_extension(
+    wheel: Path, tmp_path: Path
+) -> None:
+    shutil.unpack_archive(wheel, tmp_path, "zip")
+    assert output((sys.executable, "-c", EXIT_DURING_A_CALL), tmp_path) == "exits\n"
 
 
 def test_it_has_the_licences_and_the_api_description(top: Path) -> None:
     parts = {text.parent.name.rpartition("-")[0] for text in top.glob("licenses/*/*")}
     assert {"python", "openssl", "libgcc", "lmdb", "cryptography", "obstore", "rustls"} <= parts
-    assert not list(top.rglob("libreadline*")), "it is under the GPL, without an exception"
+    assert b"libreadline.so" not in (top / "etcd").read_bytes(), "its GPL has no exception"
     assert json.loads((top / "openapi.json").read_text()) == openapi.document()
 
 
@@ -131,7 +127,27 @@ def test_it_serves_with_nothing_but_glibc(in_bare_root: tuple[str, ...], tmp_pat
         run("etcdctl", endpoint, "snapshot", "save", "/tmp/copy.db")
         assert server.http("GET", "/console/")[0] == 200
     run("etcdutl", "snapshot", "restore", "/tmp/copy.db", "--data-dir=/tmp/restored")
-    assert run("runtime/bin/python3", "-c", IMPORT_ALL + CLIENT_PROGRAM).startswith("hello ")
+    run("etcdutl", "salvage", "/tmp/salvaged.db", "--data-dir=/tmp/data")
+    assert sorted(os.listdir(tmp_path / "root/tmp")) == [
+        "copy.db",
+        "data",
+        "restored",
+        "salvaged.db",
+    ]
+
+
+def test_without_proc_a_command_names_a_way_that_works(
+    in_bare_root: tuple[str, ...], top: Path, tmp_path: Path
+) -> None:
+    root = tmp_path / "root"
+    (root / "proc").rmdir()
+    shutil.copy(top / "etcd", root)
+    refused = subprocess.run([*in_bare_root, "/etcd", "--version"], capture_output=True, text=True)
+    assert refused.returncode == 126
+    output(("chroot", root, *shlex.split(refused.stderr.splitlines()[-1])), tmp_path)
+    program = servers.Program("archive", (*in_bare_root, "/etcd"))
+    with servers.running(program, tmp_path / "server", "--data-dir=/tmp/data") as server:
+        assert server.http("GET", "/console/")[0] == 200
 
 
 @pytest.mark.parametrize("bundle", ["ssl/certs/ca-certificates.crt", "pki/tls/certs/ca-bundle.crt"])
@@ -163,7 +179,7 @@ def test_a_linked_member_has_the_commands_process_id_and_signals(
     program = servers.Program("archive", (str(tmp_path / "second"),))
     with servers.running(program, tmp_path / "server", environment=foreign_settings) as server:
         assert Path(f"/proc/{server.pid}/comm").read_text() == "etcd\n"
-        assert Path(f"/proc/{server.pid}/cmdline").read_text().startswith(f"{top}/etcd\0--name")
+        assert Path(f"/proc/{server.pid}/cmdline").read_text().split("\0")[1].startswith("--name")
         assert server.stop() == 128 + signal.SIGTERM
         assert "received signal" in server.log()
         server.start()
@@ -180,20 +196,3 @@ def test_only_the_users_programs_get_pythons_variables(
         given = foreign_settings | {"PATH": str(top), "LANG": "C.UTF-8", "odd.name": "kept"}
         lines = subprocess.check_output(words, env=given, text=True, timeout=WAIT_S).splitlines()
     assert dict(line.split("=", 1) for line in lines if not line.startswith("ETCD_LOCK")) == given
-
-
-def test_a_start_compiles_no_module(top: Path) -> None:
-    os.utime(next(top.rglob("corum/__init__.py")))  # as `cp -r` does
-    words = [top / "runtime/bin/python3", "-v", "-c", "import corum.daemon.process"]
-    log = subprocess.run(words, capture_output=True, text=True, check=True).stderr
-    assert set(re.findall(r"# code object from .*\.(pyc?)", log)) == {"pyc"}
-
-
-@pytest.mark.parametrize("name", ["etcd", "etcdctl", "etcdutl", "corum"])
-def test_a_lone_copy_says_how_to_link_it(top: Path, tmp_path: Path, name: str) -> None:
-    copy = shutil.copy(top / name, tmp_path)
-    done = subprocess.run([copy, "--help"], capture_output=True, text=True)
-    assert done.returncode == 127
-    advice = done.stderr.splitlines()[-1].replace("/opt/", f"'{top.parent}'/")
-    output(("sh", "-c", advice), tmp_path)
-    assert name in output((copy, "--help"), tmp_path)

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from install.machines import Machines
+from install.machines import Machines, archive_of
 from install.test_own_etcd import OWN_UNIT, install_go
 from support import buckets
+from support.releases import released
 from support.servers import REPOSITORY
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(6_000)]
@@ -16,6 +17,17 @@ ALL = (1, 2, 3)
 AS_APP = "set -a; . /shared/site/app/env; ETCDCTL_ENDPOINTS=https://10.0.0.{}:2379 etcdctl"
 PID = "systemctl show --value --property=MainPID {}"
 INSTALL = "corum-*/install-service"
+WITH_RUNTIME = "339446c"
+"""Release 0.8.0, whose commands start a folder runtime/."""
+
+
+@pytest.fixture(scope="module")
+def old_archive(site: Machines) -> str:
+    """Its path on the machines."""
+    if not (old := site.shared / f"{WITH_RUNTIME}.tar.gz").exists():
+        checkout = Path(released(WITH_RUNTIME).argv[0]).parents[2]
+        archive_of(checkout, site.shared.parent).rename(old)
+    return f"/shared/{old.name}"
 
 
 def printed(page: str, heading: str, archive: Path) -> list[str]:
@@ -69,6 +81,68 @@ def test_the_readmes_cluster_lives_through_an_upgrade_and_a_reboot(
         machines.wait(3, f"{AS_APP.format(3)} get /app/key | grep kept")
 
 
+def test_a_cluster_of_0_8_0_is_upgraded_and_goes_back(
+    machines: Machines, archive: Path, old_archive: str, tmp_path: Path
+) -> None:
+    def install(machine: int, file: str) -> None:
+        machines.run(machine, f"tar -xzf {file}; {INSTALL}")
+        release = machines.run(machine, "cat corum-*/RELEASE; rm -r corum-*/")
+        assert machines.run(machine, "ls -A /opt/corum").split() == [release, "current"]
+
+    def replace(machine: int, file: str) -> None:
+        install(machine, file)
+        maps = machines.run(machine, f"cat /proc/$({PID.format('corum')})/maps | grep ' r-x'")
+        assert machines.run(machine, "readlink -f /opt/corum/current") in maps
+        assert "memfd:" not in maps, "the service has ordinary files"
+        machines.wait(machine, f"{AS_APP.format(machine)} get /app/key | grep kept")
+
+    boot(machines, archive, *ALL)
+    for machine in ALL:
+        install(machine, old_archive)
+    with machines.on_bridge(), buckets.serving(tmp_path / "bucket", host="10.0.0.254") as bucket:
+        account = " ".join(f"{name}={text}" for name, text in bucket.environment.items())
+        for command in printed("README.md", "Why corum", archive):
+            machines.run(1, f"export {account}; {command}")
+        machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
+        machines.wait(1, f"{AS_APP.format(1)} put /app/key kept")
+        for machine in ALL:
+            replace(machine, archive.name)
+        machines.wait(1, f"{AS_APP.format(1)} put /app/later saved")
+        machines.wait(2, "corum backup snapshot && corum backup verify")
+        replace(3, old_archive)
+
+
+def test_installing_again_repairs_the_files_and_restarts_only_then(
+    machines: Machines, archive: Path
+) -> None:
+    current, pid = "/opt/corum/current", PID.format("etcd")
+    boot(machines, archive, 1)
+    machines.run(1, f"tar -xzf {archive.name}; {INSTALL}; systemctl start etcd; etcdctl put k v")
+    before = machines.run(1, f"touch {current}/mine; {pid}")
+    assert "Repairing" not in machines.run(1, INSTALL)
+    assert machines.run(1, pid) == before
+
+    machines.run(1, f"cp /bin/false /usr/local/bin/etcdctl; rm {current}/corum-libraries-*/libz*")
+    assert "Unpack the archive again" in machines.run(1, f"{current}/install-service", fails=True)
+    assert "Repairing" in machines.run(1, INSTALL)
+    assert machines.run(1, pid) != before
+    machines.run(1, f"ls {current}/mine {current}/corum-libraries-*/libz*")
+    assert machines.run(1, "etcdctl get k") == "k\nv"
+
+
+def test_a_unit_that_forbids_code_from_memory_names_the_way_out(
+    machines: Machines, archive: Path
+) -> None:
+    rules = "-p SystemCallFilter=~memfd_create -p SystemCallErrorNumber=EPERM"
+    run = f"systemd-run --quiet {rules} -p MemoryDenyWriteExecute=yes -p DynamicUser=yes"
+    boot(machines, archive, 1)
+    machines.run(1, f"tar -xzf {archive.name}; cp corum-*/etcd* /usr/local/bin; rm -r corum-*/")
+    advice = machines.run(1, f"{run} --pipe etcd --version", fails=True)
+    machines.run(1, advice.splitlines()[-1])
+    machines.run(1, f"{run} -p Type=notify -p StateDirectory=own etcd --data-dir=/var/lib/own")
+    machines.wait(1, "etcdctl put k v")
+
+
 def test_another_etcd_stays_and_a_plain_member_can_replace_it(
     machines: Machines, archive: Path
 ) -> None:
@@ -98,7 +172,7 @@ def test_a_folder_that_was_tried_first_hands_over_its_links_but_not_its_data(
     shipped = machines.run(1, f"tar -xzf {archive.name}; mv corum-*/ {folder}; ls -A {folder}")
     machines.run(1, f"ln -s {folder}/corum /usr/local/bin; mkdir -m 700 {folder}/default.etcd")
     machines.run(1, f"{folder}/install-service")
-    assert machines.run(1, "ls -A /opt/corum/current/") == shipped
+    assert machines.run(1, "ls -A -I 'corum-libraries-*' /opt/corum/current/") == shipped
     assert machines.run(1, "readlink /usr/local/bin/corum") == "/opt/corum/current/corum"
 
 

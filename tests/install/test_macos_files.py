@@ -3,6 +3,7 @@
 import hashlib
 import re
 import struct
+import subprocess
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 
 from corum.common.versions import CORUM_VERSION
 from install.archives import unpack
+from support.tools import need
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(6_000)]
 OLDEST = [12, 0, 0]
@@ -156,6 +158,19 @@ def test_each_signature_is_valid_and_apples_processors_get_one(mac: Unpacked) ->
             data, signature = file.read_bytes(), bytes(binary.code_signature.content)
             assert matches_signature(data, signature), file
             assert not matches_signature(b"\0" + data[1:], signature)
+
+
+def test_the_zip_unpacks_to_the_same_files_links_and_modes(
+    mac: Unpacked, dist: Path, tmp_path: Path
+) -> None:
+    def described(top: Path) -> dict[Path, object]:
+        files = (file for file in top.rglob("*") if not file.is_dir())
+        return {
+            f.relative_to(top): (f.is_symlink(), f.stat().st_mode, f.read_bytes()) for f in files
+        }
+
+    subprocess.run([need("unzip"), "-q", dist / f"{mac.top.name}.zip", "-d", tmp_path], check=True)
+    assert described(tmp_path / mac.top.name) == described(mac.top)
 
 
 def test_no_two_paths_differ_only_in_case(mac: Unpacked) -> None:

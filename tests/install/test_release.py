@@ -1,5 +1,6 @@
 """The tools and the workflow that build a release."""
 
+import fnmatch
 import importlib.metadata
 import re
 import runpy
@@ -17,6 +18,16 @@ from packaging.specifiers import SpecifierSet
 from support.installations import output
 from support.servers import REPOSITORY
 from support.tools import need
+
+IMPORT_THE_CLIENTS = """
+import importlib, pkgutil, sys, rich.live, rich.progress, rich.table, corum.repair.salvage
+for name in ("etcdctl", "etcdctl_v2", "etcdutl"):
+    package = importlib.import_module(f"corum.cli.{name}")
+    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+        if not module.name.endswith("__main__"):
+            importlib.import_module(module.name)
+print(*sys.modules)
+"""
 
 
 def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
@@ -47,6 +58,19 @@ def test_the_github_workflow_passes_actionlint() -> None:
     workflows = list((REPOSITORY / ".github/workflows").glob("*.yml"))
     assert workflows
     subprocess.run([actionlint, *workflows], check=True)
+
+
+@pytest.mark.slow
+def test_the_clients_import_nothing_that_their_files_leave_out(
+    patch_io: pytest.MonkeyPatch,
+) -> None:
+    patch_io.syspath_prepend(REPOSITORY / "tools")
+    linux = importlib.import_module("archive_linux")
+    left_out = [*linux.NOT_FOR_CLIENTS, *(f"{name}/*" for name in linux.NEVER_IMPORTED)]
+    modules = output((sys.executable, "-c", IMPORT_THE_CLIENTS), REPOSITORY).split()
+    assert "corum.repair.salvage" in modules
+    paths = [name.replace(".", "/") + end for name in modules for end in (".so", "/__init__.py")]
+    assert not [path for pattern in left_out for path in fnmatch.filter(paths, pattern)]
 
 
 def test_all_jobs_have_one_rust_and_a_container_that_the_tests_can_run_in() -> None:

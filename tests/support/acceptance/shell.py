@@ -38,7 +38,8 @@ class Shell:
         self.default = None  # the server of command lines and URLs that name no other
 
     def bin(self, name):
-        return str(Path(sys.executable).with_name(name))
+        """CORUM_TEST_COMMANDS names a folder with other commands than this environment's."""
+        return str(Path(os.environ.get("CORUM_TEST_COMMANDS") or Path(sys.executable).parent, name))
 
     def url(self):
         return f"http://127.0.0.1:{servers.free_port()}"

@@ -1,4 +1,4 @@
-/* A command of the archive. It becomes the archive's Python, and so keeps its process id.
+/* A command of the archive for macOS. It becomes the archive's Python, and so keeps its process id.
  *
  * A shell script would need `readlink`, start later, and change the environment that `etcdctl lock`
  * passes on. The build defines:
@@ -15,24 +15,16 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#ifdef __APPLE__
 #include <mach-o/dyld.h>
-#else
-#include <sys/auxv.h>
-#endif
 
 enum { CANNOT_RUN = 126, NOT_FOUND = 127, SUFFIX_MAX = 64 };
 
 /* Write this program's path without symbolic links, so that an upgrade cannot change the files
  * that a running member imports. Returns 0 on failure. */
 static int find_self(char *path) {
-#ifdef __APPLE__
     char started[2 * PATH_MAX]; /* the working directory, and the path as it was typed */
     uint32_t size = sizeof started;
     return _NSGetExecutablePath(started, &size) == 0 && realpath(started, path);
-#else
-    return realpath((const char *)getauxval(AT_EXECFN), path) || realpath("/proc/self/exe", path);
-#endif
 }
 
 /* Python obeys this one variable in spite of -I. sitecustomize.py restores it. */
