@@ -77,10 +77,9 @@ class Packer:
 
     def _compile_bytecode(self) -> None:
         (self._library / "one_file.py").write_bytes((SOURCES / "one_file.py").read_bytes())
-        for folder in {file.parent for file in self._site.rglob("*.py")}:
-            for package in (folder, *folder.parents):  # such as `google`, which has no such file
-                if self._site in package.parents:
-                    (package / "__init__.py").touch()
+        for folder in [path for path in self._site.rglob("*") if path.is_dir()]:
+            if all(map(str.isidentifier, folder.relative_to(self._site).parts)):
+                (folder / "__init__.py").touch()  # a namespace package has none: `google._upb`
         compileall = [cross.own_python(self._python), "-I", "-m", "compileall", "-q", "-j0", "-b"]
         # Tracebacks name each file by its path below its folder of `sys.path`.
         subprocess.run([*compileall, "-s", self._site, self._site], check=True)

@@ -188,6 +188,13 @@ def bases(pid: int, libraries: Path) -> dict[Path, int]:
     return found
 
 
+def test_a_member_has_the_extensions_that_have_a_slow_substitute(top: Path, tmp_path: Path) -> None:
+    with servers.running(program_of(top / "etcd"), tmp_path / "server") as server:
+        files = " ".join(file for *_, file in mappings(server.pid))
+    for name in ("google._upb._message", "lmdb.cpython", "corum._modules__mypyc", "_json"):
+        assert f"/memfd:{name}.so" in files
+
+
 def test_libraries_that_another_user_could_have_written_are_not_used(
     top: Path, tmp_path: Path
 ) -> None:
