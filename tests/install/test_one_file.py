@@ -212,6 +212,14 @@ def test_libraries_that_another_user_could_have_written_are_not_used(
         output((file, "version"), tmp_path)
 
 
+def test_an_extension_that_does_not_load_is_named_with_the_cause(top: Path, tmp_path: Path) -> None:
+    os.link(top / "etcd", file := tmp_path / "etcd")
+    output((file, "--unpack-libraries"), tmp_path)
+    next(tmp_path.glob("corum-libraries-*/corum._transport.so")).write_text("damaged")
+    said = subprocess.run([file, "--version"], capture_output=True, text=True).stderr
+    assert re.search("ImportError: corum._transport.so: .* file too short", said)
+
+
 def test_a_file_that_is_cut_short_says_so(top: Path, tmp_path: Path) -> None:
     os.truncate(file := shutil.copy(top / "etcdctl", tmp_path), 20_000_000)
     refused = subprocess.run([file, "version"], capture_output=True, text=True)

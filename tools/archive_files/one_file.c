@@ -146,6 +146,7 @@ static char path[sizeof folder + sizeof(struct library)];
 
 /* Open a library once, and leave in `path` how `dlopen` finds it again. Returns NULL or an error. */
 static const char *open_library(uint64_t number, int flags) {
+    static char error[sizeof path]; /* the next `dlsym` frees the text of `dlerror` */
     struct library library;
     dlerror();
     if (!read_library(number, &library)) return strerror(errno);
@@ -153,7 +154,8 @@ static const char *open_library(uint64_t number, int flags) {
     const int is_unpacked = has_folder && access(path, R_OK) == 0;
     if (is_unpacked ? dlopen(path, flags) : open_copy(&library, flags, path)) return NULL;
     const char *cause = dlerror();
-    return cause ? cause : strerror(errno);
+    snprintf(error, sizeof error, "%s: %s", library.name, cause ? cause : strerror(errno));
+    return error;
 }
 
 /* Write the libraries as ordinary files. Those that other processes use are replaced, not changed. */

@@ -103,9 +103,8 @@ def _source(url: str) -> str:
 @cache
 def _names() -> frozenset[str]:
     """Return the names of the console's files. Requests can open no other file."""
-    return frozenset(
-        name for name in package.list_files(str(STATIC)) if Path(name).suffix in _TYPES
-    )
+    names = package.list_files(str(STATIC))
+    return frozenset(name for name in names if Path(name).suffix in _TYPES)
 
 
 def _file(name: str) -> File | None:
