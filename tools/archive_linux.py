@@ -29,7 +29,7 @@ NOT_FOR_CLIENTS: Final = (
     *("obstore/*", "cryptography/*", "_cffi_backend.*", "jwt/*", "jinja2/*", "markupsafe/*"),
     *("click/*", "sqlite3/*", "_sqlite3.*", "_codecs_*", "unittest/*", "multiprocessing/*"),
     *("xml*", "pyexpat.*", "_elementtree.*", "corum/api/console/static/*", "corum/cli/corum/*"),
-    *(f"corum/{name}/*" for name in ("apps", "home", "moving", "witness", "stores", "sim")),
+    *(f"corum/{name}/*" for name in ("home", "moving", "witness", "stores", "sim")),
 )
 """What `etcdctl` and `etcdutl` never import. import-linter checks that for corum's packages."""
 UNIT_MARK: Final = "# Written by corum's install-service. To change it, use `systemctl edit`.\n"
