@@ -20,7 +20,7 @@ from support.servers import REPOSITORY
 from support.tools import need
 
 IMPORT_THE_CLIENTS = """
-import importlib, pkgutil, sys, rich.live, rich.progress, rich.table, corum.repair.salvage
+import importlib, pkgutil, sys, rich.live, rich.progress, rich.table, corum.repair.recover.salvage
 for name in ("etcdctl", "etcdctl_v2", "etcdutl"):
     package = importlib.import_module(f"corum.cli.{name}")
     for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
@@ -68,7 +68,7 @@ def test_the_clients_import_nothing_that_their_files_leave_out(
     linux = importlib.import_module("archive_linux")
     left_out = [*linux.NOT_FOR_CLIENTS, *(f"{name}/*" for name in linux.NEVER_IMPORTED)]
     modules = output((sys.executable, "-c", IMPORT_THE_CLIENTS), REPOSITORY).split()
-    assert "corum.repair.salvage" in modules
+    assert "corum.repair.recover.salvage" in modules
     paths = [name.replace(".", "/") + end for name in modules for end in (".so", "/__init__.py")]
     assert not [path for pattern in left_out for path in fnmatch.filter(paths, pattern)]
 
