@@ -77,7 +77,7 @@ def _release_locks(folder: str, packages: str) -> None:
     macOS would keep those of a killed member until its next boot, and has only 10,000.
     """
     sys.path.append(packages)
-    for lock in glob.glob("*/member/snap/*-lock", root_dir=folder):
+    for lock in glob.glob("*/data/member/snap/*-lock", root_dir=folder):
         with suppress(Exception):  # a damaged database must not keep the folder from being deleted
             import lmdb
 
