@@ -78,3 +78,17 @@ def test_no_watcher_of_a_stream_passes_a_long_revision() -> None:
     scene.long_revision()
     assert apply_together(scene, b"other", b"k", b"k") == [(2, [3])]
     assert scene.all_responses() == [(1, [2, 2, 2]), (1, [3]), (1, [4]), (1, [5])]
+
+
+def test_a_quiet_watcher_beside_a_long_revision_survives_a_compaction() -> None:
+    scene = Scene()
+    scene.watch(1)
+    scene.watch(1, key=b"quiet")
+    scene.long_revision()
+    scene.hub.blocked(1)
+    scene.put(b"other")
+    scene.steps()
+    scene.store.compacted = 3
+    scene.hub.unblocked(1)
+    scene.steps()
+    assert scene.put(b"quiet") == [(1, [4])]

@@ -239,32 +239,35 @@ class WatchHub:
         out: Output = []
         watchers = self._watchers
         self._bytes_left = self._thresholds.notify_bytes
+        self._left_behind = [one for one in self._left_behind if one.state in (UNSYNCED, GATHERING)]
+        waiting = {watcher.stream for watcher in self._left_behind}
         for of_one in split_by_revision(changes):
             changed = of_one[0][0]
             assert changed <= revision, f"change {changed} > revision {revision}"
             if changed > watchers.revision:  # otherwise `_follow` has skipped it
                 watchers.advance(changed - 1)
                 if matched := watchers.synced.match(of_one):
-                    self._notify_groups(matched, self._responses.batch(of_one), out)
+                    self._notify_groups(matched, self._responses.batch(of_one), waiting, out)
         watchers.advance(revision)
         return out
 
     def leave_behind(self, revision: int, concerns: Callable[[bytes, bytes | None], bool]) -> None:
         """Like `notify` for one long revision, which the watchers read from the store in parts.
 
-        `concerns(key, end)` tells whether a watcher's range has any of its changes. The other
-        watchers of its stream wait with it, so that they get no later revision first.
+        `concerns(key, end)` tells whether a watcher's range has any of its changes. Another
+        watcher of its stream falls behind at its own next event, so that this does not come first.
+        Until then it stays synced, and no compaction can cancel it.
         """
         watchers = self._watchers
-        concerned: list[Watcher] = []
-        for stream in self._streams.values():
-            synced = [watcher for watcher in stream.watchers.values() if watcher.state == SYNCED]
-            if any(concerns(watcher.key, watcher.end) for watcher in synced):
-                concerned += synced
+        concerned = [
+            watcher
+            for stream in self._streams.values()
+            for watcher in stream.watchers.values()
+            if watcher.state == SYNCED and concerns(watcher.key, watcher.end)
+        ]
         for watcher in concerned:
             watchers.fall_behind(watcher, revision)
-        earlier = [one for one in self._left_behind if one.state in (UNSYNCED, GATHERING)]
-        self._left_behind = list(dict.fromkeys(earlier + concerned))
+        self._left_behind = list(dict.fromkeys(self._left_behind + concerned))
         self.notify(revision, ())
 
     def is_sending_long_revision(self) -> bool:
@@ -336,11 +339,11 @@ class WatchHub:
     # ---- notify
 
     def _notify_groups(
-        self, matched: dict[Group, list[int]], batch: EventBatch, out: Output
+        self, matched: dict[Group, list[int]], batch: EventBatch, waiting: set[Stream], out: Output
     ) -> None:
         for group, hits in matched.items():
-            if self._watchers.unread:
-                self._shed_blocked(group)
+            if self._watchers.unread or waiting:
+                self._shed_held_up(group, waiting)
             if group.plain:
                 bodies = batch.bodies(hits, 0)
                 self._shed_excess(group.plain, bodies)
@@ -371,10 +374,11 @@ class WatchHub:
             self._responses.deliver(kept, bodies, out)
             self._responses.events_total += len(hits) * len(kept)
 
-    def _shed_blocked(self, group: Group) -> None:
-        slow = [each for each in (*group.plain, *(group.special or ())) if each.stream.blocked]
-        for watcher in slow:
-            self._watchers.fall_behind(watcher, self._watchers.revision + 1)
+    def _shed_held_up(self, group: Group, waiting: set[Stream]) -> None:
+        """Mark as UNSYNCED the watchers whose stream is blocked, or waits for a long revision."""
+        for watcher in (*group.plain, *(group.special or ())):
+            if watcher.stream.blocked or watcher.stream in waiting:
+                self._watchers.fall_behind(watcher, self._watchers.revision + 1)
 
     def _shed_excess(self, watchers: list[Watcher], bodies: list[Body]) -> None:
         """Mark the remaining watchers as UNSYNCED once this `notify` has reached its byte limit."""
