@@ -268,6 +268,21 @@ def test_a_slow_client_is_not_buffered_and_misses_nothing(rig: SharingRig) -> No
     assert rig.events(11) == rig.events(10) == [(n, b"a") for n in range(2, 7)]
 
 
+@pytest.mark.parametrize(("missed", "responses"), [(128, 128), (129, 1)])
+def test_a_slow_clients_revisions_are_merged_only_beyond_etcds_queue(
+    rig: SharingRig, missed: int, responses: int
+) -> None:
+    rig.create(10, b"a")
+    rig.create(11, b"a")
+    rig.sharing.blocked(11)
+    for _ in range(missed):
+        rig.write((b"a", b""))
+    rig.sharing.unblocked(11)
+    rig.settle()
+    assert rig.events(11) == rig.events(10)
+    assert len([each for each in rig.got[11] if each.events]) == responses
+
+
 def test_compaction_cancels_only_watchers_that_need_the_history(rig: SharingRig) -> None:
     for n in range(5):
         rig.write((b"a", b"%d" % n))

@@ -115,7 +115,16 @@ class Stream:
 class Watcher:
     """One watcher of a client's stream. `broadcast` is None while it is parked."""
 
-    __slots__ = ("broadcast", "field", "id", "next", "spec", "stream", "wants_progress")
+    __slots__ = (
+        "broadcast",
+        "field",
+        "id",
+        "next",
+        "spec",
+        "stream",
+        "wants_progress",
+        "was_parked",
+    )
 
     def __init__(self, stream: Stream, number: int, spec: Spec, wants_progress: bool) -> None:
         self.stream = stream
@@ -125,6 +134,7 @@ class Watcher:
         self.wants_progress = wants_progress
         self.next = 0
         self.broadcast: Broadcast | None = None
+        self.was_parked = False
 
     def is_at(self, revision: int) -> bool:
         """Whether etcd's progress to `revision` covers this watcher, and does not set it back."""
@@ -381,6 +391,7 @@ class Sharing:
         """Park the watchers of clients that do not keep up."""
         for watcher in [each for each in broadcast.watchers if each.stream.is_blocked]:
             self._leave(watcher)
+            watcher.was_parked = True
 
     def _arrive(self, broadcast: Broadcast) -> None:
         """Merge a late broadcast that has caught up into the main one, or make it the main one."""
@@ -423,15 +434,16 @@ class Sharing:
     def _piece_bytes(self, broadcast: Broadcast, response: Any) -> int:
         """Return the size from which the next revision of `response` begins a new one.
 
-        The member merges the revisions that a main broadcast has missed while it was being opened.
-        Its clients have kept up, so they get one response for each revision.
+        The member merges the revisions that a main broadcast has missed while it was being opened,
+        or a watcher while it was parked. Those that fit into etcd's queue are sent one by one.
         """
         events = response.events
         if events[0].kv.mod_revision == events[-1].kv.mod_revision:
             return RESPONSE_BYTES
         group = self._groups.get(broadcast.spec)
         is_main = group is not None and group.main is broadcast
-        if is_main and len({event.kv.mod_revision for event in events}) <= QUEUED_REVISIONS:
+        is_live = is_main or any(watcher.was_parked for watcher in broadcast.watchers)
+        if is_live and len({event.kv.mod_revision for event in events}) <= QUEUED_REVISIONS:
             return 1
         return RESPONSE_BYTES
 
