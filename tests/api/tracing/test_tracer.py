@@ -9,12 +9,15 @@ import pytest
 
 from corum import errors
 from corum.api.tracing import tracer
+from corum.api.tracing.operations import STEPS_MAX, operation_of
 from corum.api.tracing.sampling import Sampler
 from corum.api.tracing.tracer import Tracer
 from corum.pb import rpc
 from corum.pb.codec.spans import SERVER, Span
+from corum.pb.methods import methods
 from corum.server.policies import KV, LEASE, WATCH
 from server.nodes import Nodes
+from support.build import get, put, txn
 from support.collector import traceparent
 from support.lone_member import Member
 from support.lone_node import CALLER
@@ -165,3 +168,12 @@ def test_open_spans_are_limited_and_ended_ones_free_their_place(monkeypatch: Any
     spans.stream(LEASE + "LeaseKeepAlive", None, *renewals[:4])
     spans.stream(LEASE + "LeaseKeepAlive", *renewals[4:])
     assert ([span.attributes["id"] for span in spans], spans.dropped) == ([1, 2, 5, 6], 2)
+
+
+def test_only_the_start_of_an_oversized_transaction_is_looked_at() -> None:
+    """It is described before its refusal, and all of it would hold up the member for seconds."""
+    request = txn(success=[*[get("")] * STEPS_MAX, put("late", lease=7)])
+    operation = operation_of(methods()[KV + "Txn"], request.SerializeToString())
+    assert operation is not None
+    names = ("success_len", "success_first_key", "success_first_lease")
+    assert [operation.attributes[name] for name in names] == [STEPS_MAX + 1, "", -1]

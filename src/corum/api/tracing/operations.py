@@ -12,12 +12,14 @@ from google.protobuf.message import DecodeError
 
 from corum.common.values import value
 from corum.pb import rpc
-from corum.pb.codec.requests import is_read_only, plan_of, ranges_of
 from corum.pb.codec.spans import Attributes
 from corum.pb.methods import Method
 from corum.server.policies import KV, LEASE, WATCH
 
 KEY_BYTES_MAX: Final = 512
+STEPS_MAX: Final = 1_024
+"""How much of each list of a transaction is looked at. Neither its size nor its caller has been
+checked yet."""
 GRANT: Final = LEASE + "LeaseGrant"
 RENEW: Final = LEASE + "LeaseKeepAlive"
 
@@ -69,21 +71,22 @@ def _delete(request: rpc.DeleteRangeRequest) -> Operation:
 
 
 def _txn(request: rpc.TxnRequest) -> Operation:
-    plan, success = plan_of(request), request.success
-    is_read = is_read_only(plan)
+    success = request.success[:STEPS_MAX]
+    steps = [*success, *request.failure[:STEPS_MAX]]
+    is_read = all(step.HasField("request_range") for step in steps)
     kinds = [kind for step in success if (kind := step.WhichOneof("request"))]
     leases = [step.request_put.lease for step in success if step.HasField("request_put")]
     attributes: Attributes = {
-        "compare_first_key": _first_key([one.key for one in request.compare]),
+        "compare_first_key": _first_key([one.key for one in request.compare[:STEPS_MAX]]),
         "success_first_key": _first_key([_key_of(step) for step in success]),
         "success_first_type": kinds[0].removeprefix("request_") if kinds else "",
         "success_first_lease": leases[0] if leases else -1,
         "compare_len": len(request.compare),
-        "success_len": len(success),
+        "success_len": len(request.success),
         "failure_len": len(request.failure),
         "read_only": is_read,
     }
-    is_local = is_read and all(one.serializable for one in ranges_of(plan))
+    is_local = is_read and all(step.request_range.serializable for step in steps)
     return Operation("txn", attributes, not is_local)
 
 
