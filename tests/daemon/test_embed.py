@@ -279,3 +279,13 @@ def test_a_member_tells_its_address_and_how_to_choose_one() -> None:
         _ = member.url
     with member, urlopen(f"{member.url}/version", timeout=WAIT_S) as page:
         assert (page.status, member.endpoint) == (200, f"{member.host}:{member.port}")
+
+
+def test_a_subclass_may_keep_a_port_of_its_own() -> None:
+    class Wrapped(corum.Member):
+        def __init__(self) -> None:
+            super().__init__()
+            self.port = 1
+
+    with Wrapped() as member:
+        assert (member.port, member.host) == (1, "127.0.0.1")

@@ -11,8 +11,9 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from corum.client import are_greenlets
 from corum.common import progress
@@ -31,6 +32,18 @@ OPTIONS: Final = {
     "snapshot_count": "The number of writes between two snapshots of the log.",
 }
 """The options that users need. The other fields of `NodeConfig` are accepted too."""
+
+
+T = TypeVar("T")
+
+
+class _assignable(cached_property[T]):
+    """An uncached property whose name a subclass may use for an attribute of its own."""
+
+    if not TYPE_CHECKING:
+
+        def __get__(self, instance: object, owner: type | None = None) -> object:
+            return self if instance is None else self.func(instance)
 
 
 class Member:
@@ -112,15 +125,15 @@ class Member:
             raise AttributeError("the member is not running: call start(), or use it in a `with`")
         return self._runtime.addresses[0]
 
-    @property
+    @_assignable
     def host(self) -> str:
         return parse(self.endpoint).host
 
-    @property
+    @_assignable
     def port(self) -> int:
         return parse(self.endpoint).port
 
-    @property
+    @_assignable
     def url(self) -> str:
         """The endpoint with its scheme: "http://127.0.0.1:port"."""
         return self.endpoint if "://" in self.endpoint else f"http://{self.endpoint}"
