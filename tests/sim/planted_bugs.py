@@ -2,25 +2,30 @@
 
     python -m sim.planted_bugs [--seeds 200] [PART OF A NAME ...]
 
-Seeds run in order from 1. A catch counts only if a checker reports it, and the same seed passes
-without the bug. Those in `FOR_TESTS` name a scenario instead, which must fail.
+Each bug first meets the seed that caught it last time, and then the seeds in order from 1. A catch
+counts only if a checker reports it, and the same seed passes without the bug. Those in `FOR_TESTS`
+name a scenario instead, which must fail. Copy `LATEST` to `KNOWN` after the seeds have changed.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
 
 from . import space_bugs, witness_bugs
 
 SOURCE = Path(__file__).parents[2] / "src" / "corum"
+KNOWN = Path(__file__).with_name("catching_seeds.json")
+LATEST = SOURCE.parents[1] / ".build" / KNOWN.name
 MEMBERS = 5
 FOR_TESTS = witness_bugs.FOR_TESTS | space_bugs.FOR_TESTS
 
@@ -147,7 +152,8 @@ def fails_its_test(name: str, source: Path) -> bool:
     return True
 
 
-def is_caught(name: str, seeds: int) -> bool:
+def is_caught(name: str, seeds: int, catching: dict[str, int]) -> bool:
+    """`catching` has the seed to try first, and gets the one that caught the bug."""
     with tempfile.TemporaryDirectory() as folder:
         source = copy_of_source(folder)
         for text, replacement in BUGS[name].items():
@@ -156,13 +162,16 @@ def is_caught(name: str, seeds: int) -> bool:
         if name in FOR_TESTS:
             return fails_its_test(name, source)
         kind = "--witness" if name in witness_bugs.FOR_SEEDS else f"--members={MEMBERS}"
-        seed, error = simulate(source, kind, f"1-{seeds}")
+        seed, error = simulate(source, kind, str(catching[name])) if name in catching else (0, "")
+        if not seed:
+            seed, error = simulate(source, kind, f"1-{seeds}")
     if not seed:
         print(f"MISSED in {seeds} seeds: {name}", flush=True)
         return False
     if not passes_without_bugs(kind, seed):
         print(f"UNDECIDED, because seed {seed} also fails without the bug: {name}", flush=True)
         return False
+    catching[name] = seed
     print(f"caught by seed {seed}: {name}\n    {error[:90]}", flush=True)
     return True
 
@@ -173,7 +182,11 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=200, help="the most to try for each bug")
     arguments = parser.parse_args()
     names = [name for name in BUGS if any(part in name for part in arguments.names)]
-    caught = sum(is_caught(name, arguments.seeds) for name in names)
+    catching = json.loads((LATEST if LATEST.exists() else KNOWN).read_text())
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        caught = sum(pool.map(lambda name: is_caught(name, arguments.seeds, catching), names))
+    LATEST.parent.mkdir(exist_ok=True)
+    LATEST.write_text(json.dumps(catching, indent=2, sort_keys=True) + "\n")
     print(f"{caught} of {len(names)} bugs caught")
     return 0 if names and caught == len(names) else 1
 
