@@ -90,4 +90,6 @@ def test_no_module_outside_the_backend_knows_a_limit_of_lmdb():
         if limits.search(line)
     ]
     # This number describes entries of earlier releases, and would stay with another backend.
-    assert found == ["LEVEL_0_NAME_BYTES_MAX: Final = 511"]
+    old_limit = "LEVEL_0_NAME_BYTES_MAX: Final = 511"
+    # The reaper cannot import corum. It only opens and closes databases, to free their semaphores.
+    assert sorted(map(str.strip, found)) == [old_limit, "import lmdb"]

@@ -76,7 +76,7 @@ def test_bash_completes_commands():
 
 
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
-    without = {("cluster",), ("version",), ("completion",), ("run",)}
+    without = {("cluster",), ("version",), ("completion",), ("run",), ("etcdctl",)}
     store_only = ("list", "restore", "verify", "copy", "snapshot")
     without |= {("backup", name) for name in store_only}
     at_home = {("member", "remove"), ("backup", "use"), ("witness", "add"), ("witness", "remove")}
@@ -84,6 +84,8 @@ def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
         if isinstance(command, click.Group) and not command.invoke_without_command:
             continue  # only its commands do anything
         taken = {name for parameter in command.params for name in parameter.opts}
+        if words == ("access", "renew"):
+            continue  # the program's folder has its endpoints and its login
         if words[0] in ("init", "invite", "join", "access", "authority") or words in at_home:
             assert "--home" in taken, words  # they need the home's keys, not only a login
             continue

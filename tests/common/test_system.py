@@ -45,7 +45,9 @@ for start in (1, 2):
 
 
 def test_no_other_module_uses_a_call_that_macos_lacks() -> None:
-    calls = [rf"{module}\.{name}" for module, names in LINUX_ONLY.items() for name in names.split()]
+    calls = [
+        rf"{module}\.{name}\b" for module, names in LINUX_ONLY.items() for name in names.split()
+    ]
     pattern = re.compile("|".join([*calls, r"os\.fsync", '"/proc/']))
     sources = (REPOSITORY / "src").rglob("*.py")
     assert {path.parent.name for path in sources if pattern.search(path.read_text())} == {"system"}

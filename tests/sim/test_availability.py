@@ -90,6 +90,7 @@ def test_a_leader_hands_over_only_for_its_log_and_loses_no_request(fault: Fault,
     assert len(write_for(scene, followers, 3)) == 60
     assert (scene.leader is not old) == (disk == "wal")
     stalled = old.metrics.disk.stalled.labels(disk, "")
+    scene.wait(1)  # a commit begins up to a second after its first write
     assert stalled.value == 1
     scene.until(lambda: not stalled.value, "the stall is still reported")
     scene.converge()

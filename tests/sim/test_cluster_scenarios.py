@@ -259,6 +259,7 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
 
     behind.jobs.start_slice = slowly
     sent = sent_snapshots(leader, behind)
+    at_start = sum(sent.counts)  # with so short a log, a member may need one to begin
     scene.heal()
     scene.until(lambda: bool(begun), "no snapshot arrives")
     scene.wait(5)
@@ -270,8 +271,8 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     scene.until(lambda: behind.node.stores.kv.revision == revision, "it never has it", 150)
     assert scene.leader is leader
     assert len(begun) <= 3, "for what came first, for the rest, and for the conversion"
-    scene.until(lambda: any(sent.counts), "nobody is told that it was sent")
-    assert (sum(sent.counts), link.statistics.snapshots_going) == (1, 0)
+    scene.until(lambda: sum(sent.counts) > at_start, "nobody is told that it was sent")
+    assert (sum(sent.counts) - at_start, link.statistics.snapshots_going) == (1, 0)
     assert 30 <= sent.sum <= 150
     scene.converge()
 

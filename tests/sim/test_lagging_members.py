@@ -112,16 +112,16 @@ def test_the_end_of_an_alarm_holds_at_a_follower(alarm: Any, error: errors.EtcdE
     assert scene.ask(slow, "KV/Put", PUT).succeeded
 
 
-def test_a_key_that_was_just_attached_lets_its_writers_renew_the_lease_at_a_follower() -> None:
-    """A lease without keys is its owner's alone."""
+def test_a_key_that_was_just_detached_lets_any_user_renew_the_lease_at_a_follower() -> None:
+    """A renewal needs the permission to write each key of the lease."""
     scene, slow = with_users()
-    do(scene, "Auth/RoleGrantPermission", GRANT)
     scene.grant(1, 60)
+    scene.put(b"k", b"", lease=1)
     scene.wait(0.5)
     renewal = "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=1)
     assert scene.ask(slow, *renewal, within_s=1).text == errors.AUTH_PERMISSION_DENIED.text
     slow.sync_ns = NS_PER_S
-    scene.put(b"k", b"", lease=1)
+    scene.put(b"k", b"")
     assert scene.ask(slow, *renewal).response.TTL == 60
 
 

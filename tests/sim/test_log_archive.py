@@ -46,6 +46,7 @@ def test_a_slow_receiver_catches_up_although_the_log_is_compacted(kind: type[Byt
     behind.jobs.start_slice = slowly
     scene.heal()
     counts = leader.peers.get(behind.node.members.local).statistics
+    at_start = counts.snapshots_sent  # with so short a log, a member may need one to begin
     scene.until(lambda: counts.snapshots_going > 0, "no snapshot is sent")
     for number in range(80):
         scene.put(b"k", b"%d" % number)
@@ -54,5 +55,5 @@ def test_a_slow_receiver_catches_up_although_the_log_is_compacted(kind: type[Byt
     assert storage.last_index() - storage.first_index() < 20
     scene.converge()
     scene.wait(1)
-    assert counts.snapshots_sent == (1 if kind is BytesIO else 2)
+    assert counts.snapshots_sent - at_start == (1 if kind is BytesIO else 2)
     assert [file.closed for file in files] == [True]

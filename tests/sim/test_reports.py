@@ -147,7 +147,7 @@ def test_members_report_their_roles_and_their_links(scene: ClusterScene) -> None
 
 
 def test_both_ends_count_a_snapshot() -> None:
-    scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
+    scene = ClusterScene(snapshot_count=12, snapshot_catchup_entries=1)  # none during the start
     leader, behind = scene.leader, scene.followers[0]
     scene.cut_off(behind)
     for _ in range(15):

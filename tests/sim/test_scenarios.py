@@ -9,6 +9,7 @@ from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.sim.environment.member import Faults
 from corum.sim.environment.world import Violation
+from corum.wal.errors import WalCorrupt
 
 from .scenes import Scene
 
@@ -259,20 +260,23 @@ def test_a_running_compaction_does_not_revive_deleted_keys() -> None:
 
 def test_a_disk_that_only_pretends_to_sync_is_detected(patch_io: pytest.MonkeyPatch) -> None:
     patch_io.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
-    scene = Scene()
-    for number in range(30):
-        scene.put(b"k%d" % number, b"%d" % number)
-    scene.settle()
 
-    def fail_and_go_on() -> None:
+    def fail_and_go_on(scene: Scene) -> None:
+        for number in range(30):
+            scene.put(b"k%d" % number, b"%d" % number)
+        scene.settle()
         for number in range(10):
             scene.restart(power=True)
             scene.put(b"again", b"again %d" % number)
             scene.settle()
         scene.judge()
 
-    with pytest.raises((Violation, AssertionError)):
-        fail_and_go_on()
+    found = set()
+    for seed in range(1, 7):
+        with pytest.raises((Violation, AssertionError, WalCorrupt)) as raised:
+            fail_and_go_on(Scene(seed))
+        found.add(raised.type)
+    assert found - {WalCorrupt}, "the member may notice a torn log first, but not in every run"
 
 
 def test_a_lease_that_ends_too_early_is_detected() -> None:

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use crate::client::dial;
 use crate::client::proxy::Proxy;
 use crate::runtime::conn::Conn;
-use crate::runtime::inbox::lock;
 use crate::runtime::io::Io;
+use crate::runtime::mutex::lock;
 use crate::runtime::url::{Address, Url};
 use crate::tls::config::ClientRules;
 

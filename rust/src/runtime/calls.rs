@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::runtime::inbox::lock;
+use crate::runtime::mutex::lock;
 use crate::wire::h2::IdMap;
 use crate::wire::queue::Held;
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::runtime::core::{Connection, Core, Outbound};
-use crate::runtime::inbox::lock;
+use crate::runtime::mutex::lock;
 use crate::runtime::outbound::Command;
 
 const SPARE_ARENA_BYTES_MAX: usize = 4 << 20;

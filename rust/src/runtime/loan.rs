@@ -15,7 +15,7 @@ use std::io::IoSlice;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use crate::runtime::inbox::lock;
+use crate::runtime::mutex::lock;
 use crate::runtime::socket::{self, Session, Socket};
 use crate::runtime::stats::{Stats, count};
 use crate::wire::grpc;

@@ -15,6 +15,7 @@ pub mod handshakes;
 pub mod inbox;
 pub mod io;
 pub mod loan;
+pub mod mutex;
 pub mod outbound;
 pub mod peer;
 pub mod rate;

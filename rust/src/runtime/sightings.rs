@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::runtime::inbox::lock;
+use crate::runtime::mutex::lock;
 use crate::x509::Summary;
 
 /// Beyond this many rows, a new address is not recorded. Beyond twice as many, nothing is.

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 
-use crate::runtime::inbox::lock;
+use crate::runtime::mutex::lock;
 use crate::system;
 use crate::tls::pem::{self, Block};
 use crate::x509::chain::Roots;

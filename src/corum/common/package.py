@@ -6,12 +6,7 @@ import os
 import sys
 
 from corum import native
-
-TYPE_CHECKING: bool = False  # see `corum.common.hints`
-if TYPE_CHECKING:
-    from typing import Final
-
-OWN_FILE: Final = "/proc/self/exe"
+from corum.common.system import OWN_FILE
 
 
 def read(path: str) -> bytes:

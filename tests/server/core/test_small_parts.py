@@ -83,8 +83,8 @@ def test_a_snapshot_replaces_the_position_and_the_members(index: int) -> None:
 
 def test_a_lease_is_known_to_wait_until_its_last_entry_is_applied() -> None:
     state = started(4, 4, 4)
-    state.preview(5, [1, 2], 0)
-    state.preview(7, [2], 0)
+    state.preview(5, [1, 2])
+    state.preview(7, [2])
     for index, waiting in ((4, {1: 5, 2: 7}), (5, {2: 7}), (7, {})):
         state.applied(index, 2)
         assert state.lease_entries == waiting

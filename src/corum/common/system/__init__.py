@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 
 is_linux = sys.platform == "linux"
 """Tests clear this to run the branches of macOS on Linux."""
+OWN_FILE = "/proc/self/exe"
+OWN_DESCRIPTORS = "/proc/self/fd"
+"""On Linux, these lead to this process's program and open files, even if those are deleted."""
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64", "i686": "386", "armv7l": "arm"}
 _SOCKET_ERRORS = {
     errno.EADDRINUSE: "Address already in use",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from corum.common import package
+from corum.common import package, system
 from corum.home.files import layout
 from corum.home.files.layout import Home
 
@@ -33,9 +33,9 @@ def start(home: Home) -> None:
     variables = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
     variables.setdefault("MALLOC_ARENA_MAX", "1")  # glibc would keep free memory for each thread
     program = package.python()
-    if program == package.OWN_FILE:  # to the shell, that path means the shell
+    if program == system.OWN_FILE:  # to the shell, that path means the shell
         actions.append((os.POSIX_SPAWN_OPEN, 3, program, os.O_RDONLY, 0))
-        program = "/proc/self/fd/3"
+        program = f"{system.OWN_DESCRIPTORS}/3"
     python = (program, "-P", "-m", "corum.home", "steward", str(home.path))
     argv = ["sh", "-c", _RESTARTING, "sh", *python]
     os.posix_spawn("/bin/sh", argv, variables, file_actions=actions)

@@ -33,6 +33,7 @@ NEAR_NS: Final = 30 * NS_PER_MS
 
 class MemoryStore(Store):
     overwrite_interval_s = 0.0
+    listed_name_bytes = 0
 
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
