@@ -3,6 +3,7 @@
 import os
 import pty
 import shutil
+import ssl
 import subprocess
 import time
 import zlib
@@ -20,10 +21,11 @@ from corum.home.files.layout import Home
 from corum.home.founding import init_and_join
 from corum.home.founding.machine import ThisMachine
 from corum.home.health import confirming, promises
+from corum.home.trust import keys, renewals
 from corum.home.trust.certificates import Authority
 from corum.home.trust.invitation import INVITATION, Invitation
 from corum.home.trust.refusal import Refused
-from corum.home.trust.roster import Place
+from corum.home.trust.roster import Place, Program, Roster, Trust
 from support import buckets
 from support.homes import CORUM, Machines, free_ports, ok, refused
 from support.organisations import authority
@@ -275,3 +277,26 @@ def test_a_command_and_the_steward_may_write_a_home_at_once(tmp_path: Path) -> N
         steward.result(WAIT_S)
         assert home.read(layout.ROSTER) == document
         assert home.read(layout.REVOKED)
+
+
+@pytest.mark.parametrize(
+    "part",
+    ["a003020102", "2a8648ce3d0201", "2a8648ce3d030107", "2a8648ce3d040302"],
+    ids=["version", "kind of key", "curve", "kind of signature"],
+)
+def test_a_certificate_of_an_unknown_kind_is_refused_in_a_request_and_in_a_folder(
+    tmp_path: Path, part: str
+) -> None:
+    ca, key, now_s = Authority.create("clients", time.time()), keys.new_key(), time.time()
+    known = bytes.fromhex(part)
+    der = ssl.PEM_cert_to_DER_cert(ca.issue("app", keys.public_of(key), now_s + 100))
+    chain = ssl.DER_cert_to_PEM_cert(der.replace(known, known[:-1] + b"\x7f"))
+    request = renewals.Request(chain, now_s, keys.public_of(key)).sign(key)
+    roster = Roster("", {"clients": Trust(ca.chain)}, [])
+    with pytest.raises(Refused):
+        renewals.authenticated(request, Program("app", 1, []), roster, (), now_s)
+
+    for name, text in {"ca.crt": chain, "client.crt": chain, "client.key": key}.items():
+        (tmp_path / name).write_text(text)
+    (tmp_path / "env").write_text("ETCDCTL_ENDPOINTS=unix://unused\n")
+    assert "not a complete folder" in refused("access", "renew", tmp_path)

@@ -8,15 +8,15 @@ from __future__ import annotations
 import hashlib
 import re
 import secrets
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, TypeVar
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -139,7 +139,8 @@ def serial_of(user: str) -> int:
 
 def first_of(chain: str) -> x509.Certificate:
     """Raises ValueError."""
-    return x509.load_pem_x509_certificate(chain.encode())
+    with _of_known_kind():
+        return x509.load_pem_x509_certificate(chain.encode())
 
 
 def intermediates(chain: str) -> list[x509.Certificate]:
@@ -153,12 +154,15 @@ def anchors(chains: Iterable[str]) -> str:
 
 
 def public_key(chain: str) -> str:
-    return keys.public_text(first_of(chain).public_key())
+    """Raises ValueError."""
+    with _of_known_kind():
+        return keys.public_text(first_of(chain).public_key())
 
 
 def public_keys(text: str) -> list[str]:
     """Return the keys of all certificates in a CA file. Raises ValueError."""
-    return [keys.public_text(link.public_key()) for link in _all_of(text)]
+    with _of_known_kind():
+        return [keys.public_text(link.public_key()) for link in _all_of(text)]
 
 
 def serial_number(chain: str) -> int:
@@ -182,7 +186,7 @@ def expiry_s(chain: str) -> float:
 def is_issued_by(chain: str, authority: str) -> bool:
     try:
         first_of(chain).verify_directly_issued_by(first_of(authority))
-    except (ValueError, TypeError, InvalidSignature):
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         return False
     return True
 
@@ -250,7 +254,17 @@ def chain_expiry_s(chain: str) -> float:
 
 
 def _all_of(chain: str) -> list[x509.Certificate]:
-    return x509.load_pem_x509_certificates(chain.encode())
+    with _of_known_kind():
+        return x509.load_pem_x509_certificates(chain.encode())
+
+
+@contextmanager
+def _of_known_kind() -> Generator[None]:
+    """Raise ValueError for every unreadable certificate, because a program may have sent it."""
+    try:
+        yield
+    except (x509.InvalidVersion, UnsupportedAlgorithm) as error:
+        raise ValueError(str(error)) from None
 
 
 def _extensions(links: Iterable[x509.Certificate], kind: type[E]) -> list[E]:
