@@ -48,9 +48,9 @@ class Scene(history.History):
         request = Request(self.folder.chains[-1], now_s or float(self.world.time_s), "public-new")
         return self.answer(request.sign(self.folder.key))
 
-    def report(self, folder: Folder, place: str, *endpoints: str) -> str:
+    def report(self, folder: Folder, place: str, *endpoints: str, replaces: str = "") -> str:
         usage = Usage(place, LIFE_S, list(map(renewals.digest, endpoints)))
-        request = Request(folder.chains[-1], float(self.world.time_s), usage=usage)
+        request = Request(folder.chains[-1], float(self.world.time_s), "", usage, replaces)
         return self.answer(request.sign(folder.key)).refusal
 
     def is_open(self) -> bool:
@@ -128,6 +128,22 @@ def test_an_overdue_folder_is_named_until_it_is_forgotten_and_the_last_one_stays
     assert desk.forget_overdue(scene.manager, "app") == ["gone:/etc/app"]
     scene.settle()
     assert (scene.facts(), scene.is_open()) == ([], True)
+
+
+def test_a_folder_that_is_delivered_again_takes_the_place_of_the_lost_one(scene: Scene) -> None:
+    scene.report(scene.folder, "a:/etc/app")
+    scene.world.time_s += 2 * LIFE_S
+    scene.report(scene.new_folder(), "a:/etc/app")
+    assert scene.facts() == []
+
+
+def test_two_machines_with_one_host_name_both_stay_listed(scene: Scene) -> None:
+    scene.report(scene.folder, "localhost:/etc/app")
+    scene.report(scene.new_folder(), "localhost:/etc/app")
+    own = renewals.digest(certificates.public_key(scene.folder.chains[-1]))
+    scene.report(scene.folder, "localhost:/etc/app", replaces=own)
+    manager = scene.manager
+    assert len(desk.folders_of(manager.client, manager.roster(), "app")) == 2
 
 
 def test_a_folder_is_named_before_the_last_member_that_it_knows_is_removed(scene: Scene) -> None:

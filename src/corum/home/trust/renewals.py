@@ -233,9 +233,16 @@ def authenticated(
 
 
 def record(ledger: Ledger, request: Request, usage: Usage, roster: Roster, now_s: float) -> None:
-    """Note what a folder uses. In a full ledger it replaces an overdue one. Raises Refused."""
+    """Note what a folder uses. In a full ledger it replaces an overdue one. Raises Refused.
+
+    A folder's first report replaces those of its place, as on a machine that was installed again.
+    Later ones do not, or two machines with the same host name would displace each other for ever.
+    """
     chain, folders = request.certificate, ledger.folders
     own = digest(certificates.public_key(chain))
+    if not request.replaces:
+        for name in [name for name, one in folders.items() if one.usage.place == usage.place]:
+            del folders[name]
     if len(folders.keys() - {own, request.replaces}) >= FOLDERS_MAX:
         overdue = [name for name, one in folders.items() if ledger.is_overdue(one, roster, now_s)]
         if not overdue:
