@@ -4,6 +4,7 @@ import mmap
 import os
 import re
 import shutil
+import struct
 from collections.abc import Callable
 from pathlib import Path
 
@@ -26,6 +27,7 @@ pytestmark = pytest.mark.process
 
 LAST_PAGE_AT = 136
 """The place of the last page's number in a meta page of LMDB."""
+ROW_HEADER_BYTES = 8
 
 
 @pytest.fixture(scope="module")
@@ -98,12 +100,20 @@ def test_a_copy_that_followed_the_link_to_the_database_is_examined_too(data: Dat
     assert examine(data).state == "doubtful"
 
 
+def rows_of(page: bytes) -> tuple[int, ...]:
+    """Return where the rows of a leaf page of LMDB begin."""
+    kind, end = struct.unpack_from("HH", page, 10)
+    is_leaf = kind == 2 and 16 <= end <= len(page)
+    return struct.unpack_from(f"{(end - 16) // 2}H", page, 16) if is_leaf else ()
+
+
 def test_a_damaged_index_is_rebuilt_in_place(data: DataDir) -> None:
     content = data.backend.read_bytes()
     for at in range(0, len(content), mmap.PAGESIZE):
         page = content[at : at + mmap.PAGESIZE]
-        if b"key148" in page and b"vvvv" not in page:
-            overwrite(data.backend, at + page.index(b"key148"), 1)
+        for row in rows_of(page):  # the rest of a page may have leftovers of other pages
+            if b"key148" in page[row + ROW_HEADER_BYTES :][:8]:
+                overwrite(data.backend, at + page.index(b"key148", row), 1)
     assert examine(data).state == "good"
     assert markers.repairs(data)["index"].total == 1
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
