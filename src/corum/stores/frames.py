@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+import stat
 import zlib
 from collections.abc import Generator, Iterable, Iterator
+from functools import lru_cache
 from itertools import chain, count
 from pathlib import Path
 from struct import Struct
@@ -47,6 +49,17 @@ class EditedKey(bytes):
 
 def key_file_content(path: Path) -> bytes:
     """Raises StoreError, OSError."""
+    found = path.stat()
+    return _piped_key(path, found.st_ino) if stat.S_ISFIFO(found.st_mode) else _read_key_file(path)
+
+
+@lru_cache(maxsize=1)
+def _piped_key(path: Path, _inode: int) -> bytes:
+    """A pipe, as from a password manager, delivers its content only once."""
+    return _read_key_file(path)
+
+
+def _read_key_file(path: Path) -> bytes:
     with path.open("rb") as file:
         content = file.read(KEY_BYTES_MAX + 1)
     if len(content) > KEY_BYTES_MAX:

@@ -4,6 +4,7 @@ Each seed saves a home's roster and some keys through changes of store and key, 
 restarts of the agent. It then copies the stores, and damages some.
 """
 
+import os
 import random
 import shutil
 from contextlib import nullcontext
@@ -107,6 +108,28 @@ def test_a_verified_store_is_recovered(
         if not is_verified(damaged, key_file):
             homes.run("backup", "acknowledge", damaged, "--key-file", key_file)
             is_verified(damaged, key_file)
+
+
+@pytest.mark.parametrize("words", ["backup verify", "recover --yes --store"])
+def test_the_key_may_come_through_a_pipe(
+    words: str,
+    home: Home,
+    server: Server,
+    client: Client,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(recovery, "RECENT_NS", -(2**63))
+    saving, machines = Saving(home, client, tmp_path), homes.Machines(tmp_path / "recovered")
+    with agent_thread(saving.log, server.endpoint):
+        wait_saved(saving.log, client)
+    [(store, key_file)] = saving.key_files.items()
+    place = [*machines.place("new"), *machines.at("new")] if "recover" in words else []
+    reading, writing = os.pipe()
+    with open(reading, "rb"):
+        with open(writing, "wb") as pipe:
+            pipe.write(key_file.read_bytes())
+        homes.ok(*words.split(), store, "--key-file", f"/dev/fd/{reading}", *place)
 
 
 def test_verify_refuses_a_store_whose_key_opens_no_roster(
