@@ -132,18 +132,23 @@ def test_the_key_may_come_through_a_pipe(
         homes.ok(*words.split(), store, "--key-file", f"/dev/fd/{reading}", *place)
 
 
-def test_verify_refuses_a_store_whose_key_opens_no_roster(
+def test_a_backup_with_a_key_of_its_own_passes_with_a_warning(
     home: Home, server: Server, client: Client, tmp_path: Path
 ) -> None:
     Saving(home, client, tmp_path)
     (tmp_path / "key").write_bytes(key := b"k" * 32)
     with agent_thread(Log(open_store(str(tmp_path / "own"), create=True), key), server.endpoint):
         pass
-    text = homes.refused("backup", "verify", tmp_path / "own", "--key-file", tmp_path / "key")
-    assert "encrypted with another key" in text
-
-    client.put(KEY, home.read("roster.json"))  # as in a cluster that was restored by hand
-    with agent_thread(log := Log(open_store(str(tmp_path / "own")), key), server.endpoint):
-        wait_saved(log, client)
     passed = command("backup", "verify", tmp_path / "own", "--key-file", tmp_path / "key")
-    assert "not a backup that homes keep" in passed.stderr
+    assert "`corum recover` cannot set up a home" in passed.stderr
+
+
+def test_verify_refuses_a_store_whose_roster_is_not_authentic(
+    home: Home, server: Server, client: Client, tmp_path: Path
+) -> None:
+    saving = Saving(home, client, tmp_path)
+    [(store, key_file)] = saving.key_files.items()
+    client.put(KEY, client.range(KEY).kvs[0].value.replace(b"store-0", b"store-9"))
+    with agent_thread(saving.log, server.endpoint):
+        wait_saved(saving.log, client)
+    assert "would refuse" in homes.refused("backup", "verify", store, "--key-file", key_file)

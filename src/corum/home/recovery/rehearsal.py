@@ -5,7 +5,7 @@ from __future__ import annotations
 from corum.home.files.layout import Home, folder_for_keys
 from corum.home.recovery.recovered_roster import Change, Given, backup_secrets, saved_rosters
 from corum.home.trust.refusal import Refused
-from corum.home.trust.roster import BACKUP, Roster
+from corum.home.trust.roster import Roster
 from corum.repair.recover.sources import Backups
 
 
@@ -14,17 +14,14 @@ def rehearse(backups: Backups) -> str:
 
     No member is asked, and no port is opened. Raises Refused, StoreError, OSError.
     """
-    newest = backups.sources()[0].copy
+    backups.sources()
     if not (saved := saved_rosters(backups)):
         return ""
     try:
         roster = Roster.decode(saved[0])
     except (ValueError, KeyError) as error:
         raise Refused(f"the backup cannot be used to set up a home: {error}") from None
-    # A cluster that was restored by hand from a home's data keeps a roster that nobody uses.
-    is_current = roster.past.cluster_id == newest.cluster
-    is_expected = is_current and backups.key_file and BACKUP in roster.sealed
-    if not (is_expected or backup_secrets(roster, backups.key_file)):
+    if not backup_secrets(roster, backups.key_file):  # an agent with a key of its own saves here
         return (
             "this is not a backup that homes keep, so `corum recover` cannot set up a home from "
             "it. `corum init --from` restores the data"
