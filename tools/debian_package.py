@@ -96,11 +96,9 @@ def _add_commands(root: Path, info: Path) -> None:
 def _add_files(root: Path) -> None:
     """Add the service, its settings, the licence, and the manual, whose pages messages name."""
     pages = [ROOT / "README.md", *filter(Path.is_file, (ROOT / "docs").rglob("*"))]
+    units = [*SOURCES.glob("*.service"), *SOURCES.glob("*.timer")]
     for source, target in (
-        (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
-        (SOURCES / "corum.service", "usr/lib/systemd/system/corum.service"),
-        (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
-        *((unit, f"usr/lib/systemd/system/{unit.name}") for unit in SOURCES.glob("corum-renew@.*")),
+        *((unit, f"usr/lib/systemd/system/{unit.name}") for unit in units),
         (SOURCES / "claim-disk", "usr/lib/corum/claim-disk"),
         (SOURCES / "default", "etc/default/etcd"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),

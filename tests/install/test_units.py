@@ -53,6 +53,17 @@ def test_an_upgrade_restarts_the_services_and_waits_only_a_while(tmp_path: Path)
         assert f"timeout 90 deb-systemd-invoke restart {unit}.service" in after_reload
 
 
+def test_a_removal_stops_the_timer_of_the_backups_copy(tmp_path: Path) -> None:
+    calls = calls_of(tmp_path, "/usr/lib/corum/bin/corum", "prerm", "remove")
+    assert any(" stop corum-backup-copy.timer" in call for call in calls)
+
+
+def test_the_archives_script_installs_every_unit() -> None:
+    words = re.split(r'[\s"]', (REPOSITORY / "tools/archive_files/install-service").read_text())
+    units = (REPOSITORY / "tools/debian").iterdir()
+    assert {one.name for one in units if one.suffix in (".service", ".timer")} <= set(words)
+
+
 @pytest.mark.parametrize("step", ["postinst configure", "prerm remove", "postrm purge"])
 def test_no_script_acts_on_a_unit_that_runs_another_etcd(tmp_path: Path, step: str) -> None:
     (tmp_path / "etc/systemd/system").mkdir(parents=True)
