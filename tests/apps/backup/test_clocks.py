@@ -94,6 +94,7 @@ def written(log: Log, *timelines: list[int]) -> Header:
         pytest.param([[100, 9000], [130, 8995, 9005]], 9001, 4, 2, id="its date arrives"),
         pytest.param([[900, 910, 920], [5, 930, 940]], 912, 2, 1, id="before it was behind"),
         pytest.param([[900, 910, 920], [5, 930, 940]], 500, 0, 2, id="behind in a young store"),
+        pytest.param([[900, 910, 920], [500, 930, 940]], 505, 0, 2, id="its wrong date expires"),
     ],
 )
 def test_overlapping_timelines_are_told_apart_by_when_they_were_written(

@@ -202,8 +202,9 @@ def _by_stores_clock(log: Log, point: Point) -> Point | None:
 def last_until(log: Log, newest: Header, time_ns: int) -> Header | None:
     """Return the last retained header up to that time.
 
-    A timeline that a wrong clock has ended is passed only once a later one was written at that
-    time. So a clock that is behind for a moment does not make all earlier files look old.
+    A timeline that a wrong clock has ended is passed only while its end lies in the future, and
+    once a later one was written at that time. So a clock that is behind for a while does not make
+    earlier files look old.
     """
     every = [span for span in spans(log, newest) if span.last.sequence >= newest.oldest]
 
@@ -215,7 +216,9 @@ def last_until(log: Log, newest: Header, time_ns: int) -> Header | None:
     for position, span in enumerate(every):
         if span.last.time_ns <= time_ns:
             found = span.last
-        elif not any(map(was_written, every[position + 1 :])) or was_written(span):
+            continue
+        later = every[position + 1 :] if span.last.time_ns > newest.time_ns else []
+        if not any(map(was_written, later)) or was_written(span):
             return header_at(log, span, time_ns) if span.first.time_ns <= time_ns else found
     return found
 
