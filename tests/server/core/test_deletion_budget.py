@@ -13,7 +13,7 @@ from corum.common.values import GIB, MIB
 from corum.pb import rpc
 from corum.server.core.callers import http_meta
 from corum.server.core.deletion_budget import TOO_LARGE
-from corum.server.policies import KV, LEASE
+from corum.server.policies import KV, LEASE, MAINTENANCE
 from corum.server.space.deletions import KEY_BYTES
 from corum.server.space.member import DiskReading
 from corum.server.space.sizes import FEW_KEYS
@@ -125,6 +125,20 @@ def test_compactions_renew_the_few_keys_only_once_they_have_freed_space() -> Non
     assert answers == [FEW_KEYS, FEW_KEYS, TOO_LARGE]
     run_for(member, 2_000)
     assert member.delete(2 * FEW_KEYS, 3 * FEW_KEYS) == FEW_KEYS
+
+
+def test_keys_that_are_written_after_a_refusal_do_not_add_to_the_few() -> None:
+    member = Filled()
+    assert member.delete(0, KEYS) == TOO_LARGE
+    member.resize(GIB)
+    for alarm in member.ask(MAINTENANCE + "Alarm").alarms:
+        member.ask(MAINTENANCE + "Alarm", action="DEACTIVATE", memberID=alarm.memberID, alarm=1)
+    for first in range(KEYS, KEYS + 500, 100):
+        puts = [op(put(f"{first + n:05}")) for n in range(100)]
+        assert member.ask(KV + "Txn", success=puts).succeeded
+    member.resize(0)
+    assert member.delete(0, 500) == TOO_LARGE
+    assert member.delete(0, FEW_KEYS) == FEW_KEYS
 
 
 def test_a_lock_is_released_without_space_although_other_keys_were_deleted_before() -> None:

@@ -66,7 +66,7 @@ def cost_bytes(deletion: Deletion, recent_places: int, keys_total: int, index: I
 
 def excess_of(first: Excess | None, present: Excess, index: IndexSizes) -> Excess:
     """Return the point from which deletions count against `FEW_KEYS`."""
-    if first is None:
+    if first is None or present.keys > first.keys:  # new keys must not add to the few
         return present
     if first.compacted != present.compacted:
         if present.now_ns - first.now_ns >= PATIENCE_NS:
