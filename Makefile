@@ -64,7 +64,8 @@ clean: ## delete .venv and corum's build; keeps data and test tools
 ##@ Test
 
 PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(WORKERS) --dist=loadfile $(TEST_FLAGS)
-QUICK := not slow and not process and not compat and not acceptance
+IN_PROCESS := not process and not compat and not acceptance
+QUICK := not slow and $(IN_PROCESS)
 # The profile of `make build`, so that the dependencies are compiled once. Our crate keeps its checks.
 CARGO_FLAGS := --manifest-path rust/Cargo.toml -q --profile quick \
   --config profile.quick.package.corum-transport.debug-assertions=true \
@@ -84,15 +85,23 @@ site: dev ## build the manual as a site with search, in .build/site
 diagrams: ## draw docs/pictures/*.dot again (needs Graphviz)
 	for source in docs/pictures/*.dot; do dot -Tsvg $$source -o $${source%.dot}.svg || exit 1; done
 
-lint: style site ## format, import rules, the site, types and clippy
+lint: style site clippy ## format, import rules, the site, types and clippy
 	$(BIN)/pyright
+
+clippy: dev
 	cargo fmt --manifest-path rust/Cargo.toml --check
 	cargo clippy $(CARGO_FLAGS) --all-targets -- -D warnings -D clippy::undocumented_unsafe_blocks
 
-test: lint ## lint, the quick tests, a simulator run and the main job; needs no root, Go or Node
+beside-types: site clippy
 	cargo test $(CARGO_FLAGS)
 	$(BIN)/python -m corum.sim --seeds 1-4 --members 3 --jobs $(JOBS)
 	CORUM_INTERPRETED=1 $(PYTEST) -m "interpreted or main_job or ($(QUICK))"
+
+# pyright uses one core for minutes, so the rest runs beside it.
+test: style ## lint, the quick tests, a simulator run and the main job; needs no root, Go or Node
+	@$(BIN)/pyright > .build/pyright.log 2>&1 & \
+	  $(MAKE) --no-print-directory --old-file=dev beside-types; rest=$$?; \
+	  wait $$!; types=$$?; cat .build/pyright.log; exit $$((rest || types))
 	@echo "Passed: format, types, the manual's site, Rust's tests, the simulator and the tests above."
 	@echo "To run the rest, with Go installed: sudo bash tools/install_test_tools.sh && make test-all"
 
@@ -107,9 +116,9 @@ test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long
 check-systems: dev ## type-check the Rust and the Python for macOS and Windows
 	@$(BIN)/python tools/check_systems.py
 
-test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
+test-versions: dev native ## the quick and slow tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out .build/wheel
-	bash tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
+	bash tools/test_versions.sh .build/wheel/*.whl "$(IN_PROCESS)"
 
 ##@ Test for longer
 
@@ -221,5 +230,6 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-versions compat
 .PHONY: aged-clusters sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-client
+.PHONY: clippy beside-types
 .PHONY: chaos-two-sites bench-script profile mutants diagrams
 .PHONY: check-systems releases last-release wheel dist release-check newest

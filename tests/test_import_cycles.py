@@ -11,6 +11,7 @@ RUST = Path(__file__).resolve().parents[1] / "rust/src"
 Module = tuple[str, ...]
 
 
+@pytest.mark.slow
 def test_python_imports_have_no_cycles() -> None:
     graph = grimp.build_graph("corum", cache_dir=None)
     imports = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}

@@ -76,6 +76,7 @@ def test_compiled_base_classes_allow_their_interpreted_subclasses():
         assert "allow_interpreted_subclasses=True" in above, base
 
 
+@pytest.mark.slow
 def test_the_types_of_compiled_records_are_imported_at_run_time():
     """mypyc looks up a field's class on import, so one under TYPE_CHECKING raises KeyError."""
     for name in COMPILED:

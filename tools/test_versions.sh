@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Test a wheel on the newest Python, and with the lowest declared dependencies: the quick tests,
-# the recipes and a start of each command. Needs micromamba. `make test-versions` calls it.
+# Test a wheel on the newest Python, and with the lowest declared dependencies: the quick and
+# slow tests, the recipes and a start of each command. Needs micromamba. `make test-versions` calls it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 wheel=$1 quick=$2

@@ -151,6 +151,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(PUTS, STEPS, STEPS, st.sampled_from([1, 50]), st.booleans(), st.integers(1, 2**62))
 def test_usual_writes_are_described_like_any_other_request(
     one: Any, success: Any, failure: Any, times: int, succeeded: bool, revision: int

@@ -25,6 +25,7 @@ def holds(start: bytes, end: bytes, key: bytes) -> bool:
     return start <= key and (end == b"\0" or key < end)
 
 
+@pytest.mark.slow
 @given(granted=st.lists(st.tuples(KEY, END), max_size=6), key=KEY, end=END)
 @settings(max_examples=400, deadline=None, derandomize=True)
 def test_a_range_is_covered_by_the_union_of_grants(granted: list, key: bytes, end: bytes) -> None:

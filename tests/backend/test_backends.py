@@ -363,6 +363,7 @@ def test_the_files_are_private(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.slow
 def test_views_and_commits_leave_no_readers_behind(tmp_path: Path) -> None:
     """Readers must not wait for garbage collection: a full reader table stops the member."""
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)

@@ -26,6 +26,7 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Backend]
         yield made
 
 
+@pytest.mark.slow
 def test_chunks_agree_with_a_range_and_keep_their_limits(backend: Backend) -> None:
     rng, bucket = random.Random(1), backend.bucket(schema.KEY)
     for turn in range(60):

@@ -18,6 +18,7 @@ KEYS = [b"k" * size + end for size in (1, 510, 511, 600, 32_767) for end in (b""
 ROLES = schema.AUTH_ROLES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_buckets_and_views_match_a_dict_model_throughout_a_commit(tmp_path, seed):
     rng, model, views = Random(seed), {}, []
@@ -79,6 +80,7 @@ def test_long_index_keys_keep_data_format_1(tmp_path):
             assert dict(txn.cursor(backend.file.databases["_long"])) == expected
 
 
+@pytest.mark.slow
 def test_no_module_outside_the_backend_knows_a_limit_of_lmdb():
     limits = re.compile(r"\b511\b|import lmdb|from lmdb|lmdb_(long_keys|map|rows)|READERS_MAX")
     root = Path(corum.__file__).parent

@@ -30,6 +30,7 @@ def content(backend: LmdbBackend) -> dict[str, list[tuple[bytes, bytes]]]:
     return {name: backend.range(name) for name in schema.BUCKETS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stalls", [False, True])
 @pytest.mark.parametrize("seed", range(3))
 def test_commits_between_and_during_slices_reach_the_new_file(

@@ -15,6 +15,7 @@ from corum.backend import BackendError
 from corum.backend.sorting import Sorter
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.binary(max_size=3))), st.integers(1, 2_000))
 def test_all_items_come_back_in_order(portions: list[list[bytes]], run_bytes: int) -> None:
     sorter = Sorter(BytesIO, run_bytes)
@@ -23,6 +24,7 @@ def test_all_items_come_back_in_order(portions: list[list[bytes]], run_bytes: in
     assert list(chain(*sorter.sorted())) == sorted(chain(*portions))
 
 
+@pytest.mark.slow
 def test_only_a_small_part_of_the_items_is_in_memory() -> None:
     rng, last, count = random.Random(1), b"", 0
     tracemalloc.start()

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 import click
+import pytest
 
 from corum.cli.corum.program import program
 from support.homes import run
@@ -18,6 +19,7 @@ def options_below(
         yield from options_below(below, *path, name)
 
 
+@pytest.mark.slow
 def test_every_option_takes_several_values_or_warns_without_quoting_a_password() -> None:
     for path, option in options_below(program):
         flag = max(option.opts, key=len)

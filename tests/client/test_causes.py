@@ -66,6 +66,7 @@ def test_the_client_waits_while_any_endpoint_may_recover() -> None:
     assert str(causes).endswith("b:1: connection refused")
 
 
+@pytest.mark.slow
 def test_each_endpoint_is_named_with_its_cause() -> None:
     """This also holds after the full timeout, which the client allows for a starting member."""
     with Client([NOBODY, "127.0.0.1:2"], timeout_s=TIMEOUT_S) as client:
@@ -75,6 +76,7 @@ def test_each_endpoint_is_named_with_its_cause() -> None:
             client.renew(5)
 
 
+@pytest.mark.slow
 def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
     """This holds for every way of starting a watch."""
     with Client(NOBODY, timeout_s=TIMEOUT_S) as client:
@@ -86,6 +88,7 @@ def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
             client.watch("k", revision=1).receive(0.01)
 
 
+@pytest.mark.slow
 def test_a_watch_whose_first_login_times_out_can_be_read_later() -> None:
     url = f"http://127.0.0.1:{free_port()}"
     with Client(url, user="root", password="pw", timeout_s=TIMEOUT_S) as client:

@@ -4,9 +4,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.slow
 def test_generated_sync_code_is_up_to_date() -> None:
     tool = REPOSITORY / "tools" / "unasync.py"
     ran = subprocess.run(

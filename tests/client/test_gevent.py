@@ -34,6 +34,7 @@ except RuntimeError as error:
 """
 
 
+@pytest.mark.slow
 def test_greenlets_share_a_client() -> None:
     """A waiting greenlet blocks no other, whether gevent patched early or late."""
     with corum.Member() as member:

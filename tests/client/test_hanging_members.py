@@ -165,6 +165,7 @@ def grant(delay_s: float) -> grpc.RpcMethodHandler:
     return grpc.unary_unary_rpc_method_handler(answer)
 
 
+@pytest.mark.slow
 def test_a_lost_lease_is_reported_while_the_login_hangs() -> None:
     methods = {"Lease/LeaseGrant": grant(0), "Auth/Authenticate": Hang().handler}
     lost = threading.Event()

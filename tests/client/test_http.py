@@ -62,6 +62,7 @@ def test_a_dead_endpoint_is_skipped(echo: str) -> None:
     assert http.endpoint == f"http://{echo}"
 
 
+@pytest.mark.slow
 def test_a_write_avoids_a_silent_first_endpoint(echo: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         http = Http(Options([f"127.0.0.1:{silent.getsockname()[1]}", echo], timeout_s=30))

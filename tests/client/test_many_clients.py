@@ -122,6 +122,7 @@ def test_the_first_stream_opens_after_the_ca_file_is_deleted(
         server.kill()
 
 
+@pytest.mark.slow
 def test_clients_come_and_go_on_many_threads(endpoint: str) -> None:
     def churn() -> None:
         for _ in range(15):
@@ -138,6 +139,7 @@ def test_a_forked_child_does_not_share_with_its_parent(client: corum.Client) -> 
     assert sees_its_write(client)
 
 
+@pytest.mark.slow
 def test_a_failing_callback_does_not_stop_other_clients(
     endpoint: str, client: corum.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -148,6 +150,7 @@ def test_a_failing_callback_does_not_stop_other_clients(
         assert sees_its_write(client)
 
 
+@pytest.mark.slow
 def test_a_blocked_renewal_callback_stops_neither_other_clients_nor_the_report_of_a_loss(
     endpoint: str, client: corum.Client
 ) -> None:

@@ -55,6 +55,7 @@ def test_a_large_range_is_not_counted_again_for_each_page(shape: str) -> None:
 keys = st.lists(st.sampled_from(b"\0\1/ab\xfe\xff"), min_size=1, max_size=5).map(bytes)
 
 
+@pytest.mark.slow
 @given(st.sets(keys, min_size=20), keys, keys, st.integers(1, 4), st.integers(0, 30))
 def test_pages_are_full_and_count_the_rest_of_the_range(
     stored: set[bytes], start: bytes, end: bytes, size: int, limit: int

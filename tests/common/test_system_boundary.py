@@ -30,6 +30,7 @@ def lines_with(pattern: str, root: str, suffix: str, spared: tuple[str, ...]) ->
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pattern", "spared"),
     [
@@ -43,6 +44,7 @@ def test_no_python_outside_the_package(pattern: str, spared: tuple[str, ...]) ->
     assert lines_with(pattern, "src/corum", ".py", ("common/system/", *spared)) == []
 
 
+@pytest.mark.slow
 def test_no_rust_outside_the_module_names_a_system() -> None:
     assert lines_with(IN_RUST, "rust/src/system", ".rs", ())
     assert lines_with(IN_RUST, "rust/src", ".rs", ("system/",)) == []

@@ -43,6 +43,7 @@ def refusal(argv: Sequence[str]) -> str:
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("empty", ['""', "", "null", "[]", "{}"])
 def test_any_key_of_the_file_may_be_empty(tmp_path: Path, empty: str) -> None:
     file, refused = tmp_path / "etcd.yml", {}

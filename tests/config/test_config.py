@@ -421,6 +421,7 @@ WORDS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(argv=st.lists(WORDS, max_size=4))
 def test_any_command_line_is_read_or_refused(argv: list[str]) -> None:
     """Any arguments give a Config or an intended error."""

@@ -46,6 +46,7 @@ def test_random_names_cost_at_most_twice_the_new_file(tmp_path: Path, versions: 
     assert {path.name for path in tmp_path.iterdir()} == {"db", "new", "new-lock"}
 
 
+@pytest.mark.slow
 def test_livez_is_answered_meanwhile_and_other_requests_afterwards(
     tmp_path: Path, patch_io: pytest.MonkeyPatch
 ) -> None:

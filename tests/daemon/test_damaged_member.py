@@ -59,6 +59,7 @@ CALLS: dict[str, Callable[[corum.Client], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CALLS)
 def test_a_call_that_needs_the_damage_fails_and_the_member_starts_again(
     data: DataDir, name: str
@@ -73,6 +74,7 @@ def test_a_call_that_needs_the_damage_fails_and_the_member_starts_again(
     assert markers.DAMAGED.read(data)
 
 
+@pytest.mark.slow
 def test_a_write_is_applied_although_its_answer_is_lost(data: DataDir) -> None:
     with started(data) as client:
         watch = client.watch("damaged", prev_kv=True, revision=4)
@@ -104,6 +106,7 @@ def test_a_large_deletion_cancels_only_the_watcher_that_needs_the_damage(data: D
             next(iter(damaged))
 
 
+@pytest.mark.slow
 def test_a_compaction_waits_and_the_next_start_drops_the_compacted_damage(data: DataDir) -> None:
     with started(data) as client:
         client.put("deleted", "value")
@@ -129,6 +132,7 @@ def test_a_defragmentation_keeps_damage_that_is_still_needed(data: DataDir) -> N
                 CALLS[call](client)
 
 
+@pytest.mark.slow
 def test_a_lock_call_that_meets_the_damage_leaves_the_queue(data: DataDir) -> None:
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         client.put("lock/holder", VALUE.upper())

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import MemberId
 from corum.daemon import boot
@@ -40,11 +42,13 @@ def writes(entries: list[Entry]) -> list[bytes]:
     return [entry.data for entry in entries if entry.type == EntryType.NORMAL]
 
 
+@pytest.mark.slow
 def test_the_last_writes_are_kept(tmp_path: Path) -> None:
     tail = [Entry(2, 4, EntryType.NORMAL, b"one"), Entry(2, 5, EntryType.NORMAL, b"two")]
     assert writes(forced(tmp_path, tail)) == [b"one", b"two"]
 
 
+@pytest.mark.slow
 def test_an_uncommitted_removal_of_the_survivor_is_dropped(tmp_path: Path) -> None:
     removal = Entry(2, 5, *encode(ConfChange(ConfChangeType.REMOVE_NODE, FIRST.local)))
     entries = forced(tmp_path, [Entry(2, 4, EntryType.NORMAL, b"one"), removal])
@@ -52,11 +56,13 @@ def test_an_uncommitted_removal_of_the_survivor_is_dropped(tmp_path: Path) -> No
     assert removal not in entries
 
 
+@pytest.mark.slow
 def test_terms_never_fall_if_the_last_hard_state_was_cut_off(tmp_path: Path) -> None:
     terms = [entry.term for entry in forced(tmp_path, [Entry(3, 4, EntryType.NORMAL, b"one")])]
     assert terms == sorted(terms)
 
 
+@pytest.mark.slow
 def test_unapplied_learners_are_removed_whatever_their_limit_is(tmp_path: Path) -> None:
     tail = []
     for index in (4, 5):

@@ -96,6 +96,7 @@ def test_files_of_corum_and_go_are_imported_alike(tmp_path: Path, image: bytes) 
     assert ways[0][schema.KEY]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not system.is_linux, reason="reads /proc")
 def test_the_replaced_file_is_freed_by_the_worker_and_not_on_the_loop(
     tmp_path: Path, image: bytes
@@ -113,6 +114,7 @@ def test_the_replaced_file_is_freed_by_the_worker_and_not_on_the_loop(
         assert not is_replaced_file_open(data.backend)
 
 
+@pytest.mark.slow
 def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:
     """The copy has committed, sealed and pending rows, exactly as the view saw them, whatever the
     sender writes meanwhile."""
@@ -219,6 +221,7 @@ def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) ->
     assert [each.name for each in data.snap.iterdir()] == []
 
 
+@pytest.mark.slow
 def test_a_snapshot_whose_record_follows_a_hole_is_not_installed(
     tmp_path: Path, image: bytes
 ) -> None:

@@ -29,12 +29,14 @@ def test_a_member_that_has_lost_entries_is_refused_at_every_start(data: DataDir)
             corum.Member(data.path).start()
 
 
+@pytest.mark.slow
 def test_a_member_that_may_start_again_forgets_that_its_log_diverged(data: DataDir) -> None:
     markers.DIVERGED.note(data, "left by --force-new-cluster of release 0.5.0")
     with corum.Member(data.path):
         assert not markers.DIVERGED.read(data), "it would block the next rejoin"
 
 
+@pytest.mark.slow
 def test_a_database_without_its_log_is_refused_until_the_log_is_back(data: DataDir) -> None:
     moved = shutil.move(data.wal, data.path / "unmounted")
     with pytest.raises(WalFilesMissing, match="holds no log"):
@@ -71,6 +73,7 @@ def test_a_refused_log_is_not_truncated(data: DataDir, is_torn: bool) -> None:
     assert segment.read_bytes() == damaged
 
 
+@pytest.mark.slow
 def test_a_start_removes_the_temporary_files_of_a_crash(data: DataDir) -> None:
     left = [data.snap / name for name in ("tmpk2x81", "tmp.1-2.snap", "1-2.snap.part")]
     for path in left:

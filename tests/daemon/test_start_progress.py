@@ -27,6 +27,7 @@ def database(tmp_path: Path) -> Path:
     return backend.path
 
 
+@pytest.mark.slow
 def test_a_check_reports_each_part(database: Path) -> None:
     reports: list[tuple[str, int, int]] = []
     with progress.reported_to(lambda *report: reports.append(report)):
@@ -53,6 +54,7 @@ def test_systemd_is_asked_for_more_time(
             listener.recv(4_096)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not own_process.read_proc("self/io"), reason="needs Linux's I/O counters")
 def test_a_call_that_cannot_report_is_judged_by_its_reads(database: Path) -> None:
     notice = threading.Event()

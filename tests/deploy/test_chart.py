@@ -91,6 +91,7 @@ def test_every_pod_takes_resources_and_security_contexts_from_the_values() -> No
         assert pod["spec"]["securityContext"].keys() == expected
 
 
+@pytest.mark.slow
 def test_values_that_an_earlier_chart_lacked_have_their_defaults(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` ignores this chart's values.yaml."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
@@ -113,6 +114,7 @@ def test_an_extra_flag_takes_the_place_of_its_variable() -> None:
     assert "ETCD_LISTEN_METRICS_URLS" not in names
 
 
+@pytest.mark.slow
 def test_cert_manager_issues_the_secrets_that_the_values_do_not_name() -> None:
     for values, issued in (
         ((), {"corum-client-tls": "corum-client", "corum-peer-tls": "corum-peer"}),

@@ -56,6 +56,7 @@ def test_the_files_and_functions_that_the_architecture_names_exist() -> None:
             assert re.search(pattern, code, re.M | re.S), f"{name}.{method}"
 
 
+@pytest.mark.slow
 def test_the_pages_that_the_source_names_exist() -> None:
     for folder in ("src", "tests", "tools", "benchmarks", "deploy", "rust/src"):
         for path in (ROOT / folder).rglob("*"):

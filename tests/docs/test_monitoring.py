@@ -36,6 +36,7 @@ def expressions() -> Iterator[str]:
         yield from (target["expr"] for target in panel["targets"])
 
 
+@pytest.mark.slow
 def test_every_alert_says_what_to_do() -> None:
     assert len(alerts()) > 8
     for alert in alerts():

@@ -44,6 +44,7 @@ def test_every_setting_of_the_manual_is_a_flag() -> None:
             assert name in flags, f"{page.name}: {name}"
 
 
+@pytest.mark.slow
 def test_messages_quoted_in_the_manual_exist_in_the_program() -> None:
     """The first column of the tables quotes errors and log lines; `…` stands for what varies."""
     source = ROOT / "src" / "corum"

@@ -11,6 +11,7 @@ from corum.common.installation import PACKAGE_MANUAL as MANUAL
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.slow
 def test_the_package_has_each_page_that_the_code_names(
     tmp_path: Path, patch_io: pytest.MonkeyPatch
 ) -> None:

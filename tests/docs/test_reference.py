@@ -16,6 +16,7 @@ from corum import pytest_plugin, recipes, v2
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.slow
 def test_reference_pages_are_up_to_date() -> None:
     """`tools/gen_docs.py` would write exactly what is committed."""
     done = subprocess.run(

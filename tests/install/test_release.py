@@ -30,6 +30,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.slow
 def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
     """The message names the missing program and where to get it, and nothing is written."""
     out = tmp_path / "dist"
@@ -45,6 +46,7 @@ def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
     assert not out.exists()
 
 
+@pytest.mark.slow
 def test_the_pinned_packages_accept_the_python_of_debian_12() -> None:
     pins = (REPOSITORY / "tools/constraints.txt").read_text().lower().replace("_", "-").split()
     for package in importlib.metadata.distributions():

@@ -54,6 +54,7 @@ def test_lanes_run_side_by_side_and_a_stage_waits_for_all_of_them(
     assert tool.check(steps, list(steps), root, tmp_path / "results") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changed", "repeated"),
     [

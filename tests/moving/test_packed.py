@@ -40,6 +40,7 @@ def opened(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> Iterator[Opener]:
     assert list(tmp_path.iterdir()) == [tmp_path / "file"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pack", [gzip.compress, lzma.compress, bz2.compress, zipped])
 def test_a_packed_file_gives_its_snapshot_or_a_refusal(opened: Opener, pack: Opener) -> None:
     packed = pack(SNAPSHOT)

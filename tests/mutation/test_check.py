@@ -77,6 +77,7 @@ def test_only_a_test_that_fails_because_of_a_mutant_catches_it(tmp_path: Path) -
     assert "3 of 4 mutants caught" in check().stdout
 
 
+@pytest.mark.slow
 def test_every_mutant_of_a_real_module_is_different_valid_code() -> None:
     file = TESTS.parent / "src/corum/raft/read_index.py"
     text, found = file.read_text(), mutants.mutants_of(file, "read_index.py")

@@ -58,6 +58,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(STEPS, max_size=30))
 def test_counts_are_exact(steps: list[tuple]) -> None:
     """Keys are created and deleted between counts, and between the calls of one count."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def as_etcd_answers(kvs: list[KeyValue], options: RangeOptions) -> tuple[list[Ke
     return kvs[: options.limit or None], 0 < options.limit < len(kvs)
 
 
+@pytest.mark.slow
 @given(WRITES, OPTIONS, st.lists(st.tuples(WRITES, st.booleans()), max_size=4))
 def test_steps_between_writes_and_compactions_give_the_answer_of_one_read(
     before: list, options: RangeOptions, between: list
@@ -96,6 +98,7 @@ def test_a_sorted_range_with_a_limit_keeps_only_its_best_rows() -> None:
     assert decode_kv(cursor.last).key == b"k199"
 
 
+@pytest.mark.slow
 @given(WRITES, st.integers(0, 10), WRITES, st.lists(WRITES, max_size=6))
 def test_hashes_and_usage_are_those_of_their_first_view(
     before: list, compacted: int, after: list, between: list

@@ -37,6 +37,7 @@ def served(store: Store, start: bytes, options: RangeOptions) -> RangeResult:
     return ranges.served(store, start, b"l", options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys_only", [False, True])
 @pytest.mark.parametrize("limit", [100, 1_500])
 def test_a_page_reads_only_its_own_keys(limit: int, keys_only: bool) -> None:
@@ -76,6 +77,7 @@ def test_a_scan_that_starts_in_the_past_counts_once() -> None:
     assert max(walked[1:]) <= 1_100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compacts", [False, True])
 def test_a_recent_revision_is_counted_without_scanning_the_range(compacts) -> None:
     store, random, alive = store_of(20_000), Random(1), {}

@@ -63,6 +63,7 @@ KEYS = st.sampled_from(["a", "a\0", "a\0\0", "a\0\1", "a\1", "\0", "b" * 600])
 CHANGES = st.sampled_from(["{}", "{}=v:7", "{}=v:-1", "-{}"])
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(KEYS, CHANGES, min_size=1), min_size=1))
 def test_a_rebuilt_index_has_the_same_rows_after_any_history(history: list[dict[str, str]]) -> None:
     revisions = [" ".join(form.format(key) for key, form in one.items()) for one in history]

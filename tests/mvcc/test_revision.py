@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ def test_a_stored_key_value_matches_etcd() -> None:
     ]
 
 
+@pytest.mark.slow
 @given(
     st.binary(min_size=1, max_size=300),
     INT64,

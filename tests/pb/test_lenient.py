@@ -38,6 +38,7 @@ def _text(field: Any, content: Any) -> Any:
     return text_of(content) if is_raw else content
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(rng(60))
 def test_fields_are_read_as_protobuf_reads_them(given: Rng) -> None:
@@ -60,6 +61,7 @@ def nested(depth: int) -> bytes:
     return b"".join(reversed(parts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1, 60, 129, 20_000])
 def test_nesting_has_no_limit(depth: int) -> None:
     """Protobuf itself reads 50 transactions; 40,000 messages would overflow its C stack."""

@@ -1,5 +1,6 @@
 """Varints from the lookup table equal computed ones."""
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ def test_boundary_values_are_encoded_correctly() -> None:
         assert varints.read_varint(data, 0) == (number % 2**64, len(data))
 
 
+@pytest.mark.slow
 @given(st.integers(-(1 << 63), (1 << 64) - 1))
 def test_arbitrary_numbers_are_encoded_correctly(number: int) -> None:
     """Negative ones are the 64-bit two's complement."""
@@ -27,6 +29,7 @@ def test_arbitrary_numbers_are_encoded_correctly(number: int) -> None:
         assert varints.read_varint(data, 0) == wire.read_varint(data, 0)
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([0, 1, 2, 0x7F, 0x80, 0x80, 0xFF, 0xFF, 0xFF]), max_size=12))
 @example([0xFF] * 9 + [0x7F])
 @example([0xFF] * 10 + [0])

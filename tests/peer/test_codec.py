@@ -69,6 +69,7 @@ snapshots = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         Message,
@@ -92,6 +93,7 @@ def test_messages_equal_those_of_the_generated_encoder(message: Message) -> None
     assert decode_message(data) == message
 
 
+@pytest.mark.slow
 @given(snapshots)
 def test_snapshots_travel_in_their_message(snapshot: Snapshot) -> None:
     """Configuration and data included."""

@@ -184,6 +184,7 @@ def test_an_aborted_transfer_closes_its_view_once_no_worker_reads_it(is_blocked:
     assert (peers.outcomes, peers.backend.open_views) == ([False], 0)
 
 
+@pytest.mark.slow
 def test_an_aborted_transfer_frees_its_memory_without_the_collector() -> None:
     peers = Peers()
     peers.backend.put("key", b"large", bytes(3 * MIB))

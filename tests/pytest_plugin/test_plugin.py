@@ -23,6 +23,7 @@ def test_the_examples_of_the_manual_pass(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(passed=sum(example.count("def test_") for example in examples))
 
 
+@pytest.mark.slow
 def test_every_test_begins_empty(pytester: pytest.Pytester) -> None:
     """Keys, leases, users, roles and alarms of one test are not there in the next."""
     pytester.makepyfile(
@@ -44,6 +45,7 @@ def test_every_test_begins_empty(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
 def test_the_next_test_begins_empty_whatever_was_left(pytester: pytest.Pytester) -> None:
     """Enabled authentication and v2 keys, even hidden ones, are reset. The address stays."""
     pytester.makepyfile(
@@ -81,6 +83,7 @@ def test_the_next_test_begins_empty_whatever_was_left(pytester: pytest.Pytester)
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=4)
 
 
+@pytest.mark.slow
 def test_tests_share_a_member_unless_they_request_their_own(pytester: pytest.Pytester) -> None:
     """A marker, or the option for all tests, gives a test its own member."""
     pytester.makepyfile(
@@ -109,6 +112,7 @@ def test_tests_share_a_member_unless_they_request_their_own(pytester: pytest.Pyt
     pytester.runpytest_subprocess(*PLUGIN, "--etcd-own-member").assert_outcomes(passed=4)
 
 
+@pytest.mark.slow
 def test_etcd_endpoint_selects_an_external_server(pytester: pytest.Pytester) -> None:
     """With --etcd-endpoint no member is started; that one is used, and emptied."""
     import corum
@@ -197,6 +201,7 @@ def test_from_environment_reaches_the_tests_member(
     )
 
 
+@pytest.mark.slow
 def test_the_async_client_leaves_a_loop_of_wider_scope_usable(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -36,6 +36,7 @@ async def keys(client: AsyncClient, name: str) -> int:
     return (await client.range(name, prefix=True, count_only=True)).count
 
 
+@pytest.mark.slow
 def test_mutex_and_semaphore_admit_tasks_in_order(endpoint: str, name: str) -> None:
     """Of ten tasks, the mutex admits one at a time and the semaphore three."""
 
@@ -72,6 +73,7 @@ async def _is(made: object, wanted: int) -> bool:
     return (await made) == wanted  # type: ignore[misc]
 
 
+@pytest.mark.slow
 def test_cancelled_acquire_leaves_nothing_behind(endpoint: str, name: str) -> None:
     """This holds at any point of cancellation, and for two cancellations in a row."""
 
@@ -107,6 +109,7 @@ def test_cancelled_acquire_leaves_nothing_behind(endpoint: str, name: str) -> No
     run(work())
 
 
+@pytest.mark.slow
 def test_a_waiter_cancelled_as_it_acquires_releases_the_lock(endpoint: str, name: str) -> None:
     """Either it holds the lock, or it leaves no key."""
 
@@ -172,6 +175,7 @@ def test_an_election_supports_campaign_observe_proclaim_and_resign(
     run(work())
 
 
+@pytest.mark.slow
 def test_a_cancelled_consumer_loses_no_item(endpoint: str, name: str) -> None:
 
     async def work() -> None:
@@ -247,6 +251,7 @@ def test_async_mirror_configuration_services_and_liveness_work(endpoint: str, na
     run(work())
 
 
+@pytest.mark.slow
 def test_async_signals_tasks_and_stm_work(endpoint: str, name: str) -> None:
     """Notify and wait; a cancelled `take` leaves the task to others; transactions."""
 

@@ -3,6 +3,7 @@
 import time
 from pathlib import Path
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -30,6 +31,7 @@ class Resource:
         return True
 
 
+@pytest.mark.slow
 @settings(max_examples=20)
 @given(
     st.lists(
@@ -98,6 +100,7 @@ def test_mutual_exclusion_while_holders_die(
     assert keys(stm_client, name + "/") == []
 
 
+@pytest.mark.slow
 @settings(max_examples=10)
 @given(st.lists(st.booleans(), min_size=3, max_size=8), st.integers(1, 3))
 def test_permits_of_dead_holders_are_reused(
@@ -127,6 +130,7 @@ def test_permits_of_dead_holders_are_reused(
         assert thread.exception(WAIT_S) is None or isinstance(thread.exception(), RecipeError)
 
 
+@pytest.mark.slow
 def test_waiting_outlives_a_restart_of_the_member(tmp_path: Path) -> None:
     """A holder, a waiter and a consumer all continue after the only member restarts."""
     url = f"http://127.0.0.1:{servers.free_port()}"

@@ -56,6 +56,7 @@ def test_unread_changes_are_merged_per_key() -> None:
     assert state.revision == 9
 
 
+@pytest.mark.slow
 def test_a_mirror_shows_current_and_complete_transactions(client: Client, name: str) -> None:
     """Keys of a transaction appear together, changes are reported, and a snapshot is a copy."""
     client.put(f"{name}/a", "0")

@@ -149,6 +149,7 @@ def test_a_block_may_end_in_another_task(endpoint: str, name: str) -> None:
     run(main())
 
 
+@pytest.mark.slow
 def test_a_cancelled_caller_does_not_wait_for_a_silent_member(endpoint: str, name: str) -> None:
     async def main() -> None:
         async with corum.AsyncClient(endpoint, timeout_s=None) as client:

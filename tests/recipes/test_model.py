@@ -245,6 +245,7 @@ def threads() -> Iterator[list[ThreadPoolExecutor]]:
         yield [stack.enter_context(ThreadPoolExecutor(1)) for _ in THREADS]
 
 
+@pytest.mark.slow
 def test_a_lock_never_jams_and_never_has_two_holders(
     client: corum.Client, threads: list[ThreadPoolExecutor], quick_sweeps: None
 ) -> None:

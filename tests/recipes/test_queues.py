@@ -42,6 +42,7 @@ def test_order_follows_revisions_and_not_clocks(client: Client, name: str) -> No
     assert [queue.get(), queue.get()] == [b"first", b"second"]
 
 
+@pytest.mark.slow
 def test_every_item_goes_to_one_consumer(client: Client, name: str) -> None:
     """Two producers and four consumers handle every item once. Waiting consumers are woken."""
     queue = Queue(client, name)

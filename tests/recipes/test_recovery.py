@@ -141,6 +141,7 @@ def test_a_late_deletion_does_not_release_the_next_hold(
         assert not keys(client, name)
 
 
+@pytest.mark.slow
 def test_a_config_follows_again_when_its_permission_is_back(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -185,6 +186,7 @@ def test_queued_counter_additions_share_the_error_of_an_outage() -> None:
     run(main())
 
 
+@pytest.mark.slow
 def test_concurrent_additions_cost_one_entry_each(endpoint: str, name: str) -> None:
     async def main() -> None:
         async with corum.AsyncClient(endpoint) as client:

@@ -66,6 +66,7 @@ def test_the_table_is_true_of_earlier_releases(endpoint: str, name: str, commit:
     assert json.loads(said) == column(commit)
 
 
+@pytest.mark.slow
 def test_a_task_that_always_overruns_an_outer_time_limit_fails(endpoint: str, name: str) -> None:
     async def work(tasks: AsyncTasks, session: AsyncSession) -> None:
         async with asyncio.timeout(None) as limit, await tasks.take(session, WAIT_S):
@@ -86,6 +87,7 @@ def test_a_task_that_always_overruns_an_outer_time_limit_fails(endpoint: str, na
     run(main())
 
 
+@pytest.mark.slow
 def test_giving_back_breaks_a_series_of_cancellations(client: Client, name: str) -> None:
     tasks = Tasks(client, name, attempts=1, backoff_s=0)
     tasks.submit("", "a")
@@ -97,6 +99,7 @@ def test_giving_back_breaks_a_series_of_cancellations(client: Client, name: str)
     assert tasks.status("a") == "waiting"
 
 
+@pytest.mark.slow
 def test_a_worker_that_exits_after_each_overrun_fails_the_task_in_the_end(
     client: Client, name: str
 ) -> None:

@@ -153,6 +153,7 @@ def test_a_task_that_kills_its_process_fails_alone(
     assert crashes_ms[-1] > crashes_ms[-2], "repeated crashes are backed off"
 
 
+@pytest.mark.slow
 def test_a_worker_of_a_long_queue_finds_the_tasks_of_a_dead_one(
     client: Client, name: str, session: Session
 ) -> None:
@@ -382,6 +383,7 @@ def test_busy_workers_remove_the_entry_of_a_cancelled_task(
     assert len(keys(client, f"{name}/waiting/")) == 14
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", [(), (2,), range(1, 14)])
 def test_workers_that_have_read_the_same_entries_claim_them_in_order(
     client: Client,
@@ -415,6 +417,7 @@ def test_workers_that_have_read_the_same_entries_claim_them_in_order(
     assert taken == [number for number in range(70) if number not in cancelled][:24]
 
 
+@pytest.mark.slow
 def test_delayed_tasks_join_the_queue_at_their_time(
     client: Client, name: str, session: Session, clock: Clock
 ) -> None:
@@ -513,6 +516,7 @@ def test_results_share_a_lease_that_outlasts_their_ttl(
     assert tasks.wait("a") == b""
 
 
+@pytest.mark.slow
 def test_order_holds_across_pages_and_past_long_tasks(
     client: Client, name: str, session: Session
 ) -> None:
@@ -734,6 +738,7 @@ def test_a_deleted_claim_frees_the_task(client: Client, name: str, session: Sess
 # Earlier releases, which know only `todo/`, `claims/` and `done/` --------------------------------
 
 
+@pytest.mark.slow
 def test_tasks_of_an_earlier_release_keep_their_order(
     client: Client, name: str, session: Session
 ) -> None:
@@ -749,6 +754,7 @@ def test_tasks_of_an_earlier_release_keep_their_order(
     assert waiting.result(WAIT_S).content == b"content"
 
 
+@pytest.mark.slow
 def test_workers_that_are_never_idle_find_a_task_of_an_earlier_producer(
     client: Client, name: str, session: Session
 ) -> None:

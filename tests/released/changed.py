@@ -59,11 +59,14 @@ def _with_helpers(file: Path, root: Path) -> set[Path]:
 
 @cache
 def _parsed(path: Path) -> ast.Module:
-    """Return the file's tree, without imports in functions and without docstrings."""
+    """Return the file's tree, without imports of corum, docstrings and the marker `slow`."""
     tree = ast.parse(path.read_text() if path.exists() else "")
     for node in ast.walk(tree):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
             node.body = [one for one in node.body if not _is_idle(one)]
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            marks = node.decorator_list
+            node.decorator_list = [one for one in marks if ast.unparse(one) != "pytest.mark.slow"]
     return tree
 
 

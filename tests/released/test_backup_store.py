@@ -42,6 +42,7 @@ def test_format_1_is_restored(name: str, tmp_path: Path) -> None:
     assert '"value":"v2"' in (tmp_path / "db.v2.json").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["plain", "encrypted"])
 def test_format_2_is_restored(name: str, tmp_path: Path) -> None:
     with zipfile.ZipFile(Path(__file__).with_name("backup-format-2.zip")) as archive:

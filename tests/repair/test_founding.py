@@ -53,6 +53,7 @@ def test_a_kill_at_any_sync_still_gives_one_cluster(
     assert step > 15
 
 
+@pytest.mark.slow
 def test_all_restore_the_earliest_of_their_times(tmp_path: Path, backup: Any) -> None:
     every = machines(tmp_path)
     for machine, time_ns in zip(every, reversed(backup[1]), strict=True):
@@ -72,6 +73,7 @@ def test_nothing_is_restored_while_the_options_differ(
     assert "m3 has no --restore-from, or another --time" in every[0].said
 
 
+@pytest.mark.slow
 def test_good_data_is_replaced_only_when_told_and_only_once(tmp_path: Path, backup: Any) -> None:
     (old,) = run(machines(tmp_path))
     assert run(machines(tmp_path, backup[0])) == {old}
@@ -88,6 +90,7 @@ def test_good_data_is_replaced_only_when_told_and_only_once(tmp_path: Path, back
     assert run(machines(tmp_path, discarding)) == {new}
 
 
+@pytest.mark.slow
 def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) -> None:
     (first,) = run(machines(tmp_path, backup[0]))
     for name in URLS:
@@ -98,6 +101,7 @@ def test_a_forgotten_flag_does_not_restore_twice(tmp_path: Path, backup: Any) ->
     assert second not in (0, first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writes", [3, 4])
 def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     tmp_path: Path, backup: Any, writes: int
@@ -113,6 +117,7 @@ def test_damaged_data_that_is_newer_than_the_backup_is_replaced_only_when_told(
     assert cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_newer", [False, True])
 def test_a_log_that_is_newer_than_the_backup_is_replaced_only_when_told(
     tmp_path: Path, is_newer: bool
@@ -138,6 +143,7 @@ def test_a_log_that_is_newer_than_the_backup_is_replaced_only_when_told(
     assert cluster
 
 
+@pytest.mark.slow
 def test_a_restore_replaces_the_saved_cluster_and_the_discarded_one(
     tmp_path: Path, backup: Any
 ) -> None:
@@ -148,6 +154,7 @@ def test_a_restore_replaces_the_saved_cluster_and_the_discarded_one(
     assert set(every[0].data.copy("m1").lineage.replaced) == {old, saved}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("founders", [0, 1])
 def test_a_restore_that_release_0_5_left_half_done_is_finished(
     tmp_path: Path, backup: Any, founders: int

@@ -133,6 +133,7 @@ def test_a_forgotten_discard_does_not_cover_another_cluster(tmp_path: Path, back
         run(machines(tmp_path, replace(backup[0], discarded=(0xABC,))))
 
 
+@pytest.mark.slow
 def test_a_survivor_says_that_it_is_newer_before_and_when_it_is_discarded(
     tmp_path: Path, backup: Any
 ) -> None:

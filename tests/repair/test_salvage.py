@@ -132,6 +132,7 @@ def test_no_damaged_page_brings_an_older_value_back(
     assert refusals <= (1 if places == 1 else len(content) // PAGE // 5)
 
 
+@pytest.mark.slow
 def test_damage_to_the_checksums_alone_loses_nothing(original: Original, data: DataDir) -> None:
     file = Checksums(data.backend)
     file.load(file.meta)
@@ -206,6 +207,7 @@ def test_damage_in_the_log_matters_only_beyond_the_database(
     assert "outdated" in found.warnings[0]
 
 
+@pytest.mark.slow
 def test_the_command_names_lost_keys_and_its_snapshot_restores(
     original: Original, data: DataDir, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -224,6 +226,7 @@ def test_the_command_names_lost_keys_and_its_snapshot_restores(
             client.get("large", revision=client.get("last").mod_revision)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", [0, 3])
 def test_a_watcher_that_has_seen_every_write_must_read_all_keys_again(
     tmp_path: Path, deleted: int

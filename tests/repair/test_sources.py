@@ -60,6 +60,7 @@ def test_a_killed_members_directory_and_its_snapshot(tmp_path: Path, name: str) 
         keys_from(snapshot, tmp_path / "refused")
 
 
+@pytest.mark.slow
 def test_a_backup_store(tmp_path: Path, backup: Any) -> None:
     assert keys_from(Path(backup[0].store), tmp_path) == [b"key0", b"key1", b"key2"]
 

@@ -99,6 +99,7 @@ def settled(scene: ClusterScene) -> None:
     alike(scene)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
 @given(rng(400))
@@ -113,6 +114,7 @@ def test_arbitrary_entries_from_a_foreign_leader_are_handled(members: int, given
     settled(scene)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
 @given(rng(400))

@@ -62,6 +62,7 @@ def write_for(scene: ClusterScene, at: list[Machine], seconds: int) -> list[Oper
     return [answer for answer in answers if answer.succeeded]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [log_hangs, backend_hangs, disk_is_slow, log_hangs_and_a_link_is_cut, is_paused, is_cut_off],
@@ -162,6 +163,7 @@ def test_a_renewal_does_not_wait_for_a_silent_former_leader() -> None:
     assert scene.ask(follower, "Lease/LeaseKeepAlive", renewal, within_s=3).response.TTL == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hits_leader", [True, False])
 def test_one_slow_disk_does_not_slow_the_clients_of_other_members(hits_leader: bool) -> None:
     scene = healthy()
@@ -177,6 +179,7 @@ def test_one_slow_disk_does_not_slow_the_clients_of_other_members(hits_leader: b
     assert median_ns(8) <= 2 * before_ns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sync_ms", [30, 200, 1_500])
 def test_leadership_stays_when_all_disks_are_slow(sync_ms: int) -> None:
     scene = healthy()
@@ -199,6 +202,7 @@ def test_a_lease_expires_on_time_while_all_backends_hang() -> None:
     assert scene.leader.node.state.term == term
 
 
+@pytest.mark.slow
 def test_a_leader_is_elected_although_syncs_take_longer_than_the_election_timeout() -> None:
     scene = healthy()
     for machine in scene.cluster.machines:

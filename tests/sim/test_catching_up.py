@@ -49,6 +49,7 @@ def over_quota(*, is_paused: bool = False) -> tuple[ClusterScene, Machine]:
     return scene, follower
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["was cut off", "was paused", "restarts", "is elected"])
 def test_old_history_stops_no_write(event: str) -> None:
     scene, follower = over_quota(is_paused=event == "was paused")
@@ -65,6 +66,7 @@ def test_old_history_stops_no_write(event: str) -> None:
     scene.converge()
 
 
+@pytest.mark.slow
 def test_the_quota_holds_again_after_the_compactions() -> None:
     scene, follower = over_quota()
     scene.wait(8)
@@ -73,6 +75,7 @@ def test_the_quota_holds_again_after_the_compactions() -> None:
     scene.until(lambda: scene.leader.node.stores.alarms.no_space, "no alarm")
 
 
+@pytest.mark.slow
 def test_a_leader_keeps_its_quota_during_its_own_compaction() -> None:
     scene = ClusterScene(segment_bytes=8 * MIB, quota_bytes=QUOTA_BYTES)
     node = scene.leader.node
@@ -84,6 +87,7 @@ def test_a_leader_keeps_its_quota_during_its_own_compaction() -> None:
     assert scene.leader.node.stores.kv.compaction is not None
 
 
+@pytest.mark.slow
 def test_a_follower_raises_no_alarm_before_it_has_reached_the_compaction() -> None:
     scene = ClusterScene(segment_bytes=8 * MIB)
     follower = scene.followers[0]
@@ -96,6 +100,7 @@ def test_a_follower_raises_no_alarm_before_it_has_reached_the_compaction() -> No
     scene.put(b"k", VALUE, at=follower)
 
 
+@pytest.mark.slow
 def test_the_alarm_of_a_restarted_member_ends_while_another_voter_is_down() -> None:
     scene = ClusterScene(recovers_space=True)
     member, other = scene.followers

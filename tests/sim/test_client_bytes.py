@@ -55,6 +55,7 @@ def test_unusual_bytes_of_a_client_stay_out_of_the_log(extra: bytes) -> None:
         assert TOO_LONG not in entry.data
 
 
+@pytest.mark.slow
 def test_an_unknown_field_stays_out_of_the_log_at_any_depth() -> None:
     scene = ClusterScene(members=1)
     leader = scene.leader
@@ -69,6 +70,7 @@ def test_an_unknown_field_stays_out_of_the_log_at_any_depth() -> None:
         sent, usual = (bytes_field(2, bytes_field(4, each)) for each in (sent, usual))
 
 
+@pytest.mark.slow
 @given(messages.rng(300))
 def test_the_known_fields_of_any_request_are_encoded_as_protobuf_does(rng: messages.Rng) -> None:
     field = rng.choose([each for each in messages.REQUESTS if "rpc" in each.message_type.file.name])

@@ -77,6 +77,7 @@ def test_a_leader_with_a_slow_disk_does_not_report_a_committed_lease_as_missing(
     assert asked.response.grantedTTL == 60
 
 
+@pytest.mark.slow
 def test_a_paused_leader_does_not_renew_a_lease_that_its_successor_revoked() -> None:
     scene = ClusterScene()
     scene.grant(7, 3)
@@ -200,6 +201,7 @@ def test_a_snapshot_is_resent_if_the_receiver_crashes(effect: str, slow: bool) -
     assert scene.get(b"k", at=behind) == b"29"
 
 
+@pytest.mark.slow
 def test_a_snapshot_wakes_the_waiters_of_locks_and_elections() -> None:
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind, keys, changes = scene.followers[0], (b"released", b"changed", b"held"), []
@@ -240,6 +242,7 @@ def sent_snapshots(leader: Machine, to: Machine) -> Histogram:
     return durations.labels(f"{to.node.members.local:x}")
 
 
+@pytest.mark.slow
 def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     """The snapshot is sent once, even if the connections between the two members break."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
@@ -365,6 +368,7 @@ def test_a_resumed_process_runs_its_overdue_work() -> None:
     scene.converge()
 
 
+@pytest.mark.slow
 def test_elections_and_lease_expiry_work_with_clock_skew() -> None:
     scene = ClusterScene()
     for machine, pace in zip(scene.cluster.machines, (0.7, 1.0, 1.3), strict=True):

@@ -46,6 +46,7 @@ def counts(lines: Lines, check: str) -> list[int]:
     return [about[field] for said, about in lines if said == text]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("check", "warning"),
     [
@@ -65,6 +66,7 @@ def test_the_member_that_differs_gets_an_alarm(lines: Lines, check: str, warning
     assert counts(lines, check) == [2 if check == "corrupt_check_ns" else 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("check", "all_up", "one_down"),
     [("corrupt_check_ns", [2, 2], [1, 1]), ("compact_hash_check_ns", [1, 0], [1, 1])],

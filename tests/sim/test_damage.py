@@ -114,6 +114,7 @@ def test_a_damaged_member_stays_until_the_others_have_a_quorum_without_it() -> N
     scene.put(b"key", b"other", at=absent)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(("members", "damaged", "leaving"), [(3, 2, 1), (3, 3, 0), (5, 4, 2)])
 def test_members_that_find_damage_at_once_keep_the_quorum(
@@ -126,6 +127,7 @@ def test_members_that_find_damage_at_once_keep_the_quorum(
     scene.put(b"key", b"value")
 
 
+@pytest.mark.slow
 def test_a_damaged_member_does_not_count_on_one_that_has_yet_to_catch_up() -> None:
     scene = ClusterScene()
     damaged, late = scene.followers

@@ -46,6 +46,7 @@ def lagging_scene() -> tuple[ClusterScene, Machine]:
     return scene, behind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", ["process", "disk"])
 def test_a_former_leader_does_not_revoke_a_lease_that_its_successor_renews(hangs: str) -> None:
     scene = ClusterScene()
@@ -74,6 +75,7 @@ def test_a_lease_can_be_renewed_before_the_leader_has_applied_its_grant() -> Non
     assert renewed.response.TTL == 60
 
 
+@pytest.mark.slow
 def test_a_query_for_a_ttl_outlasts_a_change_of_the_leader() -> None:
     scene = ClusterScene()
     scene.grant(7, 60)
@@ -111,6 +113,7 @@ def test_a_defragmentation_and_a_received_snapshot_do_not_overlap(first: str) ->
     scene.converge()
 
 
+@pytest.mark.slow
 def test_a_second_snapshot_may_follow_while_the_first_is_installed() -> None:
     scene, behind = lagging_scene()
     behind.sync_ns = 2 * NS_PER_S
@@ -150,6 +153,7 @@ def test_a_member_restarts_after_a_snapshot_of_entries_that_wrote_nothing() -> N
     assert member.crashes == 1
 
 
+@pytest.mark.slow
 def test_users_that_arrive_in_a_snapshot_have_their_permissions_and_leases_expire() -> None:
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1, bcrypt_cost=4)
     behind, leader = scene.followers[0], scene.leader

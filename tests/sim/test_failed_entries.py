@@ -84,6 +84,7 @@ def restart(machine: Machine, *names: str) -> None:
     machine.crash(power=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
 def test_skipping_a_failing_entry_restores_service(
     members: int, lines: list[dict[str, Any]]
@@ -115,6 +116,7 @@ def test_skipping_a_failing_entry_restores_service(
     assert not lines
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_member_that_joins_later_never_receives_a_skipped_entry(
     restarts: bool, lines: list[dict[str, Any]]

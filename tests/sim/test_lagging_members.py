@@ -222,6 +222,7 @@ def test_a_follower_whose_log_hangs_stops_taking_entries() -> None:
     assert log.last_index == before + BACKLOG_MAX
 
 
+@pytest.mark.slow
 def test_a_follower_whose_database_hangs_stops_taking_entries_until_it_returns() -> None:
     """It would otherwise keep all of the cluster's writes in memory."""
     scene = ClusterScene(segment_bytes=MIB, batch_operations_max=5)

@@ -94,6 +94,7 @@ def test_renewals_through_a_follower_need_few_connections(
     assert scene.leader.node.leases.renewed_total < 450
 
 
+@pytest.mark.slow
 def test_ttl_queries_through_a_follower_need_few_connections() -> None:
     scene = with_leases(1, 60)
     delay_links(scene, 5)
@@ -194,6 +195,7 @@ def test_a_checkpoint_that_is_under_way_does_not_shorten_a_renewal() -> None:
     assert asked.response.TTL >= 319
 
 
+@pytest.mark.slow
 def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
     """Also under a new leader. The time is simulated: 100,000 would take ten seconds."""
     count = 3_000
@@ -253,6 +255,7 @@ def test_renewals_that_an_older_leader_holds_do_not_hold_up_others(
     assert (len(scene.cluster.fabric.exchanges) - usual) // 2 <= 302
 
 
+@pytest.mark.slow
 def test_a_long_link_does_not_limit_the_rate_of_queries_to_the_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -269,6 +272,7 @@ def test_a_long_link_does_not_limit_the_rate_of_queries_to_the_leader(
     scene.until(lambda: len(stream.answers) == len(ttls) == count, "they queue up", within_s=4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_way_ms", [20, 150])
 def test_a_busy_stream_stops_repeating_renewals_after_one_has_held_it_up(one_way_ms: int) -> None:
     scene = with_leases(1, 2)
@@ -289,6 +293,7 @@ def test_a_busy_stream_stops_repeating_renewals_after_one_has_held_it_up(one_way
     assert (sent - len(stream.answers)) * 20 <= 4 * one_way_ms + 200
 
 
+@pytest.mark.slow
 def test_repeated_renewals_do_not_wait_behind_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Or the later ones would have to be repeated, too."""
     monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
@@ -319,6 +324,7 @@ def ttl_queries(scene: ClusterScene, count: int) -> list[Operation]:
     return answers
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_too_busy_to_answer_gets_no_further_connections() -> None:
     scene = with_leases(1, 60)
     delay_links(scene, 5)

@@ -57,6 +57,7 @@ def apply_late(machine: Machine) -> None:
     machine.sync_ns = 2 * NS_PER_S
 
 
+@pytest.mark.slow
 @both
 def test_a_waiter_whose_lease_has_ended_does_not_win_at_a_lagging_member(path: str) -> None:
     scene, slow = with_leases()
@@ -71,6 +72,7 @@ def test_a_waiter_whose_lease_has_ended_does_not_win_at_a_lagging_member(path: s
     assert not late.messages
 
 
+@pytest.mark.slow
 @both
 def test_a_waiter_does_not_win_with_a_key_that_was_created_again(path: str) -> None:
     scene, follower = with_leases()
@@ -84,6 +86,7 @@ def test_a_waiter_does_not_win_with_a_key_that_was_created_again(path: str) -> N
     assert [bool(each.messages) for each in (first, between, again)] == [False, True, False]
 
 
+@pytest.mark.slow
 @both
 def test_a_waiter_wins_if_the_holder_is_updated_and_deleted_in_one_batch(path: str) -> None:
     scene, slow = with_leases()
@@ -96,6 +99,7 @@ def test_a_waiter_wins_if_the_holder_is_updated_and_deleted_in_one_batch(path: s
     scene.until(lambda: bool(waiter.messages), "the waiter missed the deletion")
 
 
+@pytest.mark.slow
 def test_a_waiter_keeps_its_turn_while_its_read_cannot_be_confirmed() -> None:
     scene, slow = with_leases()
     Call(scene, scene.leader, LOCK, 1)
@@ -110,6 +114,7 @@ def test_a_waiter_keeps_its_turn_while_its_read_cannot_be_confirmed() -> None:
     scene.until(lambda: bool(waiter.messages), "the waiter does not get the lock")
 
 
+@pytest.mark.slow
 def test_an_observer_at_a_lagging_member_is_not_told_of_a_successor_that_has_gone() -> None:
     scene, slow = with_leases()
     for lease in (1, 2, 3):
@@ -128,6 +133,7 @@ def holders(*calls: Call) -> int:
     return sum(bool(call.messages) for call in calls)
 
 
+@pytest.mark.slow
 @both
 def test_a_waiter_that_gives_up_at_a_lagging_member_keeps_what_it_wins_elsewhere(path: str) -> None:
     """It gives up while the member confirms its turn. Its key must go then, and not later."""
@@ -146,6 +152,7 @@ def test_a_waiter_that_gives_up_at_a_lagging_member_keeps_what_it_wins_elsewhere
     assert holders(again, other) == 1
 
 
+@pytest.mark.slow
 @both
 def test_a_caller_that_gives_up_before_its_key_exists_keeps_what_it_wins_elsewhere(
     path: str,

@@ -19,6 +19,7 @@ class Damaged(BytesIO):
         return super().read(size)[:-1] + b"?"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [BytesIO, Damaged])
 def test_a_slow_receiver_catches_up_although_the_log_is_compacted(kind: type[BytesIO]) -> None:
     """It needs a second snapshot only if the file fails."""

@@ -56,6 +56,7 @@ def count(scene: ClusterScene, at: Machine) -> int:
     return scene.ask(at, "KV/Range", request).response.count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "asked"), LONG)
 def test_renewals_liveness_probes_and_expiry_go_on(name: str, asked: Any) -> None:
     scene = filled()
@@ -82,6 +83,7 @@ def test_renewals_liveness_probes_and_expiry_go_on(name: str, asked: Any) -> Non
     assert LeaseId(SHORT) in leader.node.stores.lessor
 
 
+@pytest.mark.slow
 def test_a_leader_that_lags_renews_no_lease_whose_end_a_follower_has_confirmed() -> None:
     scene = filled()
     leader, follower = scene.leader, scene.followers[0]
@@ -97,6 +99,7 @@ def test_a_leader_that_lags_renews_no_lease_whose_end_a_follower_has_confirmed()
     assert stream.answers == [(SHORT, 0), (OTHER, 60)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_written", [False, True])
 @pytest.mark.parametrize(("name", "asked"), LONG[1:])
 def test_a_power_failure_between_two_steps_loses_nothing(
@@ -116,6 +119,7 @@ def test_a_power_failure_between_two_steps_loses_nothing(
     assert not victim.node.stores.lessor.attached(LeaseId(LARGE))
 
 
+@pytest.mark.slow
 def test_a_snapshot_replaces_an_unfinished_entry() -> None:
     scene = filled(snapshot_count=5, snapshot_catchup_entries=1)
     victim = scene.followers[0]

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from corum.common.values import NS_PER_S
 from corum.sim.environment.wire import SimChannel
 
 from .cluster_scenes import ClusterScene
 
 
+@pytest.mark.slow
 def test_connections_to_the_wrong_member_are_dropped() -> None:
     scene = ClusterScene()
     fabric, leader, (one, other) = scene.cluster.fabric, scene.leader, scene.followers
@@ -24,6 +27,7 @@ def test_connections_to_the_wrong_member_are_dropped() -> None:
     scene.put(b"k", b"v")
 
 
+@pytest.mark.slow
 def test_a_silent_member_is_dialled_only_a_few_times() -> None:
     scene = ClusterScene(members=2)
     fabric, urls = scene.cluster.fabric, list[str]()

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from .planted_bugs import BUGS, SOURCE
 
 
+@pytest.mark.slow
 def test_each_bug_can_be_planted() -> None:
     source = "".join(path.read_text() for path in SOURCE.rglob("*.py"))
     assert [text for texts in BUGS.values() for text in texts if source.count(text) != 1] == []

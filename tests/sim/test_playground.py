@@ -59,6 +59,7 @@ def test_the_playground_supports_keys_transactions_and_errors() -> None:
     assert etcd.keep_alive(lease) == 0
 
 
+@pytest.mark.slow
 def test_the_first_election_does_not_wait_for_the_timeout() -> None:
     """New members that reach each other elect at once.
 
@@ -103,6 +104,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
     assert run() == run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_an_hour_of_virtual_time_passes_instantly_with_three_members(seed: int) -> None:
     """The leader stays, and what is due gets done."""
@@ -118,6 +120,7 @@ def test_an_hour_of_virtual_time_passes_instantly_with_three_members(seed: int) 
     assert [event.deleted for event in changes.take()] == [True]
 
 
+@pytest.mark.slow
 def test_another_member_leads_when_the_leader_cannot() -> None:
     """The leader is partitioned, killed or paused.
 
@@ -151,6 +154,7 @@ def test_another_member_leads_when_the_leader_cannot() -> None:
     assert [event.value for event in changes.take()] == [b"%d" % n for n in range(5)]
 
 
+@pytest.mark.slow
 def test_a_minority_serves_neither_reads_nor_writes() -> None:
     """One member of three serves nothing. With a second one, reads and writes work again."""
     etcd = SimulatedEtcd(members=3)
@@ -165,6 +169,7 @@ def test_a_minority_serves_neither_reads_nor_writes() -> None:
         etcd.kill("m4")
 
 
+@pytest.mark.slow
 def test_a_member_that_was_paused_for_long_comes_back() -> None:
     """It abandons its streams while they still have unread bytes, and opens new ones."""
     etcd = SimulatedEtcd(members=3)

@@ -28,6 +28,7 @@ def _removed_unheard(scene: ClusterScene) -> Machine:
     return old
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [2, 3])
 def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
     """In a cluster of two, the other member would wait forever for its vote."""
@@ -43,6 +44,7 @@ def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
     scene.converge()
 
 
+@pytest.mark.slow
 def test_an_isolated_removed_leader_exits_after_a_timeout() -> None:
     """The timeout is one minute. Waiting longer would not help, and SIGTERM can end it anyway."""
     scene = ClusterScene(members=2)
@@ -77,6 +79,7 @@ def test_a_leader_that_was_removed_hands_over(members: int) -> None:
     scene.converge()
 
 
+@pytest.mark.slow
 def test_a_new_leader_with_its_own_removal_in_the_log_hands_over() -> None:
     """Only the old leader and this member had stored the removal when the old leader crashed."""
     scene = ClusterScene(members=4, strict_reconfig=False)  # or it refuses, with two cut off

@@ -54,6 +54,7 @@ def scene() -> ClusterScene:
     return ClusterScene(segment_bytes=MIB, quota_bytes=8 * MIB)
 
 
+@pytest.mark.slow
 def test_every_member_counts_the_operations_on_keys_and_leases(scene: ClusterScene) -> None:
     asked, is_new = scene.followers[0], compare("new", "version", "=", 0)
     ask(
@@ -102,6 +103,7 @@ def test_every_member_counts_the_operations_on_keys_and_leases(scene: ClusterSce
     expect(asked, {"mvcc_range_total": before + 4})
 
 
+@pytest.mark.slow
 def test_members_report_their_roles_and_their_links(scene: ClusterScene) -> None:
     leader, (follower, lost) = scene.leader, scene.followers
     learner = scene.add(learner=True)
@@ -146,6 +148,7 @@ def test_members_report_their_roles_and_their_links(scene: ClusterScene) -> None
     assert (len(gauges), [name for name in gauges if id_of(lost) in name]) == (5, [])
 
 
+@pytest.mark.slow
 def test_both_ends_count_a_snapshot() -> None:
     scene = ClusterScene(snapshot_count=12, snapshot_catchup_entries=1)  # none during the start
     leader, behind = scene.leader, scene.followers[0]
@@ -164,6 +167,7 @@ def test_both_ends_count_a_snapshot() -> None:
         expect(machine, {f"network_snapshot_{verb}_{name}{link}": n for name, n in counts.items()})
 
 
+@pytest.mark.slow
 def test_the_status_has_the_members_own_state_and_the_alarms(scene: ClusterScene) -> None:
     leader, lost = scene.leader, scene.followers[0]
     learner = scene.add(learner=True)
@@ -192,6 +196,7 @@ def test_the_status_has_the_members_own_state_and_the_alarms(scene: ClusterScene
     assert not [name for name in metrics(leader) if "CORRUPT" in name]
 
 
+@pytest.mark.slow
 def test_the_v2_statistics_count_requests_and_appends(scene: ClusterScene) -> None:
     leader, follower = scene.leader, scene.followers[0]
     http(scene, follower, "GET", "/v2/keys/")  # which also loads the v2 users

@@ -50,6 +50,7 @@ def begin(scene: Scene, name: str) -> list[Operation]:
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 def test_a_long_read_finishes_at_its_revision_beside_a_write_and_a_compaction(name: str) -> None:
     scene = filled()
@@ -63,6 +64,7 @@ def test_a_long_read_finishes_at_its_revision_beside_a_write_and_a_compaction(na
     assert scene.member.node.stores.kv.compaction is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 def test_a_read_whose_member_dies_between_two_slices_can_be_repeated(name: str) -> None:
     scene = filled()
@@ -76,6 +78,7 @@ def test_a_read_whose_member_dies_between_two_slices_can_be_repeated(name: str) 
     assert again == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["KV/Compact", "Maintenance/Defragment"])
 def test_upkeep_whose_member_dies_between_two_slices_loses_no_row(name: str) -> None:
     """Each attempt gets further than the last, on a real file."""
@@ -105,6 +108,7 @@ def test_upkeep_whose_member_dies_between_two_slices_loses_no_row(name: str) -> 
         assert rows == [len(expected) + 1, len(expected) + 1, 0]
 
 
+@pytest.mark.slow
 def test_no_long_job_waits_for_a_tick() -> None:
     """Every task runs at a tick, which would hide a task that forgets to ask for its next turn."""
     scene = filled(lmdb=True, tick_ns=1_000 * NS_PER_S, timeout_ns=10_000 * NS_PER_S)
@@ -121,6 +125,7 @@ def test_no_long_job_waits_for_a_tick() -> None:
         assert scene.world.now_ns < scene.member.config.tick_ns
 
 
+@pytest.mark.slow
 def test_the_periodic_check_waits_for_hashes_that_outlast_the_request_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

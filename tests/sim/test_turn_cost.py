@@ -55,10 +55,12 @@ def per_put(calls: Counter[tuple[str, str]], function: str) -> float:
     return sum(count for (_, name), count in calls.items() if name == function) / PUTS
 
 
+@pytest.mark.slow
 def test_each_member_writes_its_log_once(calls: Counter[tuple[str, str]]) -> None:
     assert 3 <= per_put(calls, "SimWriter.submit") < 3.3
 
 
+@pytest.mark.slow
 def test_ten_writes_a_second_need_no_extra_write_of_the_commit_index() -> None:
     scene = ClusterScene(segment_bytes=MIB)
     for machine in scene.cluster.machines:
@@ -86,6 +88,7 @@ def test_few_calls_leave_the_compiled_modules(calls: Counter[tuple[str, str]]) -
     assert 0 < interpreted.total() / PUTS < 38, interpreted.most_common(20)
 
 
+@pytest.mark.slow
 def test_a_power_cut_loses_no_write_whose_commit_is_recorded_nowhere() -> None:
     scene = ClusterScene(segment_bytes=MIB)
     leader = scene.leader

@@ -14,6 +14,7 @@ from .cluster_scenes import ClusterScene
 LOCK, CAMPAIGN = "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "lease"), [(CAMPAIGN, 1), (LOCK, 0)], ids=["campaign", "lock"])
 def test_a_proposal_that_an_apply_makes_is_sent_at_once(path: str, lease: int) -> None:
     """A repeated campaign replaces its value, and a lock without a lease first grants one."""

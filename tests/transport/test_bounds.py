@@ -137,6 +137,7 @@ server.close()
 """
 
 
+@pytest.mark.slow
 def test_the_server_survives_running_out_of_descriptors() -> None:
     """Without free descriptors, connected clients are served, the thread does not spin, and waiting
     clients are accepted when others disconnect."""
@@ -317,6 +318,7 @@ def gzip_call(wire: Any, stream: int, path: bytes) -> None:
     wire.send(DATA, 1, stream, struct.pack(">BI", 0, 0))
 
 
+@pytest.mark.slow
 def test_others_are_served_while_one_answer_is_compressed(connect: Connect) -> None:
     """A response that takes a second to compress delays no call on any connection."""
     server, wire = connect()

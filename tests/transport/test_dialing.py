@@ -14,6 +14,7 @@ from .conftest import EchoServer
 from .test_client_limits import UNARY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["handshake timeout", "cancel", "close"])
 def test_a_silent_handshake_ends(client: Transport, listener: socket.socket, end: str) -> None:
     settings = ChannelSettings(handshake_timeout_ms=50 if end == "handshake timeout" else 600_000)

@@ -163,6 +163,7 @@ def test_a_direct_stream_ends_with_its_reader(server: EchoServer, address: str) 
     assert not server.transport.http_send(request[1], b"x")
 
 
+@pytest.mark.slow
 def test_a_disconnect_during_a_long_poll_is_reported(server: EchoServer, address: str) -> None:
     """A client that disconnects during a long poll is reported, and an answer to it counts as
     stale."""
@@ -335,6 +336,7 @@ http1 = st.lists(
 ).map(b"".join)
 
 
+@pytest.mark.slow
 @settings(
     max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

@@ -166,6 +166,7 @@ def test_crc32c_matches_the_published_check_value() -> None:
     assert _transport.crc32c(bytes(32)) == 0x8A9136AA
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=200)), st.integers(0, (1 << 32) - 1))
 def test_frames_carry_the_running_checksum(parts: list[bytes], start: int) -> None:
     """The scan, which checks each record, accepts them all."""

@@ -24,6 +24,7 @@ def pairs(draw: st.DrawFn) -> kvpb.KeyValue:
     )
 
 
+@pytest.mark.slow
 @given(st.lists(pairs(), max_size=5), INT, st.booleans())
 def test_decoding_matches_protobuf(kvs: list[kvpb.KeyValue], count: int, more: bool) -> None:
     """Records are returned in order with all their fields. Other fields are left unchanged."""

@@ -18,6 +18,7 @@ from .test_tls import channel_to, serve
 Start = Callable[..., EchoServer]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threads", [0, 3])
 def test_one_batch_answers_the_calls_of_all_threads(
     start_server: Start, client: _transport.Transport, tmp_path: Path, threads: int
@@ -40,6 +41,7 @@ def test_one_batch_answers_the_calls_of_all_threads(
     assert server.wait_for(_transport.DRAINED) == [(_transport.DRAINED, 0)]
 
 
+@pytest.mark.slow
 def test_all_threads_read_again_when_the_inbox_has_been_emptied(
     start_server: Start, client: _transport.Transport
 ) -> None:

@@ -48,6 +48,7 @@ def test_a_deadline_outlasts_those_of_finished_calls(
     assert time.monotonic() - began_s >= 0.59
 
 
+@pytest.mark.slow
 def test_a_call_on_a_calm_connection_notices_a_silent_server(
     client: Transport, listener: socket.socket
 ) -> None:
@@ -65,6 +66,7 @@ def test_a_call_on_a_calm_connection_notices_a_silent_server(
     assert "keepalive ping failed" in text
 
 
+@pytest.mark.slow
 def test_a_request_that_stalls_on_a_calm_connection_is_dropped(
     start_server: Callable[..., EchoServer],
 ) -> None:

@@ -79,6 +79,7 @@ def test_a_deep_tree_is_recovered_from_a_snapshot() -> None:
     assert refusal(other, beyond) == refusal(store, beyond) == (104, DEEP)
 
 
+@pytest.mark.slow
 def test_a_snapshot_excludes_later_changes() -> None:
     """Changes between taking a snapshot and encoding it are not part of it."""
     store = deep_store()

@@ -281,6 +281,7 @@ def nodes(store: Store) -> list:
     return found
 
 
+@pytest.mark.slow
 @given(before=STEPS, after=STEPS)
 @settings(max_examples=120, deadline=None, derandomize=True)
 def test_a_recovered_store_continues_like_the_original(before: list, after: list) -> None:

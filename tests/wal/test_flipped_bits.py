@@ -14,6 +14,7 @@ HEAD = range(11)
 """The bytes of a frame before its checksum."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("vote", "last"), [(0, b"value"), (0x8E9E05C52164694D, b"")])
 def test_no_flipped_bit_changes_what_is_replayed(tmp_path: Path, vote: int, last: bytes) -> None:
     """In term 2, a hard state has the form of an entry. The second entry 2 replaces the first."""

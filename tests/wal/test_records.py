@@ -232,6 +232,7 @@ def whole_log() -> bytes:
     return image.ljust(4096, b"\0")
 
 
+@pytest.mark.slow
 @given(st.integers(0, 4095), st.binary(max_size=20), st.integers(0, 4096), st.booleans())
 @example(0, b"", 4096, True)
 def test_the_rust_and_python_readers_agree(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from corum.pb import rpc
 from corum.server.assembly import services_of
 from corum.server.core import operations as op
@@ -14,6 +16,7 @@ from support.lone_node import Lone
 NOBODY = (None, None, None, None, None, 0, None, None)
 
 
+@pytest.mark.slow
 def test_many_leases_are_listed_by_one_worker() -> None:
     """Calls that arrive meanwhile share the next list. A short list needs no worker."""
     lone = Lone()

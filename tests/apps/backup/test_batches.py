@@ -3,6 +3,8 @@
 import tracemalloc
 from contextlib import closing
 
+import pytest
+
 from corum.apps.backup import records
 from corum.common.values import KIB, MIB
 
@@ -11,6 +13,7 @@ def record(number: int) -> records.Record:
     return records.CHANGE, b"%d" % number, bytes([number]) * (300 * KIB)
 
 
+@pytest.mark.slow
 def test_a_large_batch_keeps_its_order_in_bounded_memory() -> None:
     with closing(records.Batch()) as batch:
         tracemalloc.start()

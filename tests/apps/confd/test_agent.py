@@ -90,6 +90,7 @@ def client(endpoint: str) -> Iterator[corum.Client]:
         yield client
 
 
+@pytest.mark.slow
 def test_a_change_renders_only_the_files_that_read_the_key(
     files: Files, endpoint: str, client: corum.Client
 ) -> None:
@@ -107,6 +108,7 @@ def test_a_change_renders_only_the_files_that_read_the_key(
     assert files.history("b") == ["- -", "- c"]
 
 
+@pytest.mark.slow
 def test_no_file_shows_a_partial_transaction(
     files: Files, endpoint: str, client: corum.Client
 ) -> None:
@@ -192,6 +194,7 @@ def test_a_compacted_revision_ends_a_watch_with_an_error(
     assert "compacted" in reported[0].error
 
 
+@pytest.mark.slow
 def test_a_denied_resource_does_not_block_the_others(files: Files) -> None:
     """The refused resource names the missing permission, and is rendered once that is granted."""
     with corum.Member() as member, corum.Client(member.endpoint) as client:

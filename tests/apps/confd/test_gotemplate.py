@@ -90,6 +90,7 @@ def read(name: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (GOLDEN / name).read_text("utf-8").splitlines()]
 
 
+@pytest.mark.slow
 def test_the_language_matches_go() -> None:
     """Texts, actions, built-in functions, `printf`, times and error messages."""
     data, *lines = read("templates.jsonl")

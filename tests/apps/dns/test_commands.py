@@ -29,6 +29,7 @@ def run(client: corum.Client, *words: str, status: int = 0) -> str:
     return result.output
 
 
+@pytest.mark.slow
 def test_services_are_written_shown_and_deleted(client: corum.Client) -> None:
     web = ("web.skydns.local", "10.0.0.1", "--port", "80", "--ttl", "60")
     assert run(client, "register", *web, "--keep") == "/skydns/local/skydns/web/10-0-0-1-80\n"

@@ -132,6 +132,7 @@ def test_queries_for_other_zones_are_forwarded(member: corum.Member) -> None:
                 other.ask("skydns.local")
 
 
+@pytest.mark.slow
 def test_queries_are_answered_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """The server then follows a new etcd at the same address, whose revisions start again."""
     monkeypatch.setattr(following, "PROBE_S", 0.1)

@@ -92,6 +92,7 @@ def test_the_shorter_ttl_applies_within_bounds() -> None:
         assert [record_set.ttl_s(one) for one in record_set.below("/skydns")] == [*ttls, 400, 300]
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(
     st.lists(

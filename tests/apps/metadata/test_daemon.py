@@ -39,6 +39,7 @@ def served(member: corum.Member) -> Iterator[Served]:
         yield served
 
 
+@pytest.mark.slow
 def test_responses_match_metad(client: corum.Client) -> None:
     """The responses for six hosts in three formats were recorded by `names/record_metad.py`."""
     recorded = json.loads(METAD.read_text())
@@ -83,6 +84,7 @@ def test_a_wait_ends_when_its_path_changes(client: corum.Client) -> None:
             assert served.get(asked) == found
 
 
+@pytest.mark.slow
 def test_a_disconnect_ends_the_wait(client: corum.Client) -> None:
     with serving(client.endpoints[0]) as served:
         served.manage("PUT", "/v1/mapping", {HOST: {"node": "/nodes/1"}})

@@ -33,6 +33,7 @@ ranges = st.tuples(st.sampled_from(KEYS), st.sampled_from(ENDS)).filter(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=100, suppress_health_check=list(HealthCheck))
 @given(asked=st.lists(ranges, max_size=12), changed=st.lists(ranges, max_size=4))
 def test_writes_invalidate_all_overlapping_ranges(asked: list, changed: list) -> None:

@@ -395,6 +395,7 @@ class Sharers(RuleBasedStateMachine):
                 assert len(got) == len(due), f"{call}/{number} from {begins} misses some"
 
 
+@pytest.mark.slow
 def test_shared_watches_behave_like_separate_ones() -> None:
     how = settings(max_examples=40, stateful_step_count=30, suppress_health_check=list(HealthCheck))
     run_state_machine_as_test(Sharers, settings=how)

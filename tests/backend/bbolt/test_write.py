@@ -46,6 +46,7 @@ def written(path: Path, *sources: Source) -> dict[bytes, list[Row]]:
     return read_all(path)
 
 
+@pytest.mark.slow
 def test_rows_round_trip(tmp_path: Path) -> None:
     """Buckets by name, rows in order; an empty bucket stays a bucket."""
     rows = revisions(30_000)
@@ -105,6 +106,7 @@ def test_no_branch_has_a_single_child(key_bytes: list[int]) -> None:
     assert min(map(len, pages)) >= 2
 
 
+@pytest.mark.slow
 def test_tree_of_three_levels_is_balanced(tmp_path: Path) -> None:
     """All leaves have the same depth, and all branches except the last ones are full."""
     rows = revisions(60_000, value_bytes=30)

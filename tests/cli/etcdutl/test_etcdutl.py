@@ -403,6 +403,7 @@ def alter_a_row(data: DataDir, bucket: str) -> None:
     data.backend.write_bytes(data.backend.read_bytes().replace(value, altered))
 
 
+@pytest.mark.slow
 def test_check_files_repairs_an_index_only_when_asked(run, restored: DataDir) -> None:
     words = ("check", "files", "--data-dir", restored.path)
     assert run(*words).out == f"No damage found in {restored.path}\n"

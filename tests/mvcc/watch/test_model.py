@@ -268,6 +268,7 @@ class Watching(RuleBasedStateMachine):
             assert not watcher.fragmenting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "unread"),
     [(SMALL, 0), (replace(SMALL, queued_revisions=1), 10), (DEFAULT, 0)],

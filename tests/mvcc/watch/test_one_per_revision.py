@@ -19,6 +19,7 @@ def apply_together(scene: Scene, *keys: bytes) -> list[tuple[int, Any]]:
     return told(scene.hub.notify(scene.store.revision, changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"prev_kv": True}, {"no_delete": True}])
 def test_revisions_that_are_applied_together_share_no_response(options: dict) -> None:
     scene = Scene()

@@ -19,6 +19,7 @@ def holds(key: bytes, end: bytes | None, probe: bytes) -> bool:
     return key <= probe and (end == b"" or probe < end)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(
     steps=st.lists(st.tuples(KEY, st.none() | st.just(b"") | KEY, st.booleans()), max_size=120),
@@ -44,6 +45,7 @@ def test_lookups_match_brute_force(steps: list, probes: list[bytes]) -> None:
     assert not found
 
 
+@pytest.mark.slow
 def test_lookups_match_brute_force_among_enough_intervals_for_several_trees() -> None:
     """The intervals grow, shrink until the trees are rebuilt, and grow again."""
     rng, index, live = Random(1), RangeIndex(), {}

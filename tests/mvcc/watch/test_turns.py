@@ -131,6 +131,7 @@ def test_a_sweep_ends_although_writes_go_on() -> None:
     assert not hub.slow_count
 
 
+@pytest.mark.slow
 def test_steps_beside_unread_streams_start_short_and_grow() -> None:
     """They are of full size for other clients, and once the unread streams are closed."""
     store = FakeStore()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
@@ -15,6 +17,7 @@ def events_of(output: list[tuple[int, bytes]]) -> list[tuple[int, bytes, bool, b
     return [(e.mod, e.key, e.deleted, e.prev) for each in decoded for e in each.events]
 
 
+@pytest.mark.slow
 def test_catch_up_events_equal_live_events() -> None:
     """Transactions of several keys, deletions and previous values included."""
     rng = random.Random(7)

@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -78,6 +79,7 @@ def permissions_of(permissions) -> list[dict]:
     ]
 
 
+@pytest.mark.slow
 @given(ENTRY, U64, U64, SNAPSHOT)
 def test_entries_states_and_snapshots(entry, term, commit, snapshot) -> None:
     assert raft.encode_entry(entry) == wire(entry_of(entry))
@@ -89,6 +91,7 @@ def test_entries_states_and_snapshots(entry, term, commit, snapshot) -> None:
     assert (raft.encode_snapshot(snapshot), raft.decode_snapshot(theirs)) == (theirs, snapshot)
 
 
+@pytest.mark.slow
 @given(st.lists(U64, min_size=7, max_size=7), st.lists(ENTRY, max_size=3), SNAPSHOT, FLAG, DATA)
 def test_raft_messages(numbers, some, snapshot, reject, context) -> None:
     to, sender, term, log_term, index, commit, hint = numbers
@@ -104,6 +107,7 @@ def test_raft_messages(numbers, some, snapshot, reject, context) -> None:
     assert (raft.encode_message(ours), raft.decode_message(wire(theirs))) == (wire(theirs), ours)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(raft_values.ConfChangeType), U64, DATA, U64)
 def test_configuration_changes(kind, member, context, identity) -> None:
     ours = raft_values.ConfChange(kind, member, context, identity)
@@ -113,6 +117,7 @@ def test_configuration_changes(kind, member, context, identity) -> None:
     assert (conf_changes.encode_change(ours), conf_changes.decode_change(theirs)) == (theirs, ours)
 
 
+@pytest.mark.slow
 @given(U64, U64, st.none() | CONF, st.integers(0, 2**32 - 1), DATA)
 def test_records_of_the_log(one, other, conf, crc, data) -> None:
     ours = log.WalSnapshot(one, other, conf)
@@ -128,6 +133,7 @@ def test_records_of_the_log(one, other, conf, crc, data) -> None:
     assert log.crc_record(4, crc) == wire(walpb.Record(type=4, crc=crc))
 
 
+@pytest.mark.slow
 @given(I64, I64, NAME, DATA, st.lists(NAME, max_size=3), FLAG, PERMISSIONS)
 def test_stored_records(lease, ttl, name, password, roles, no_password, permissions) -> None:
     theirs = wire(leasepb.Lease(ID=lease, TTL=ttl, RemainingTTL=ttl // 2))
@@ -142,6 +148,7 @@ def test_stored_records(lease, ttl, name, password, roles, no_password, permissi
     assert (role.encode(), records.decode_role(theirs)) == (theirs, role)
 
 
+@pytest.mark.slow
 @given(U64, U64, REVISION, U64, KVS, COUNT, FLAG)
 def test_headers_and_ranges(cluster, member, revision, term, kvs, count, more) -> None:
     ours = headers.Headers(cluster, member)
@@ -160,6 +167,7 @@ def test_headers_and_ranges(cluster, member, revision, term, kvs, count, more) -
     assert got == rpc.RangeResponse(header=header, kvs=kvs[:1], count=len(kvs[:1]))
 
 
+@pytest.mark.slow
 @given(REVISION, KV, KVS, COUNT, FLAG)
 def test_transactions(revision, prev, kvs, count, succeeded) -> None:
     header, stored = {"revision": revision}, [*map(wire, kvs)]
@@ -183,6 +191,7 @@ def test_transactions(revision, prev, kvs, count, succeeded) -> None:
     assert head + alone == wire(rpc.TxnResponse(responses=theirs[:1]))
 
 
+@pytest.mark.slow
 @given(I64, U64, FLAG, st.lists(NAME, min_size=1, max_size=3), PERMISSIONS, KV)
 def test_other_responses(lease, member, flag, names, permissions, one) -> None:
     leader, token = electionpb.LeaderKey(key=one.key, lease=lease), names[0] + ".1"
@@ -213,6 +222,7 @@ def test_other_responses(lease, member, flag, names, permissions, one) -> None:
         assert ours == wire(theirs)
 
 
+@pytest.mark.slow
 @given(I64, REVISION, KV, st.none() | KV, NAME)
 def test_watch_responses(watch_id, revision, one, prev, reason) -> None:
     old = prev and wire(prev)
@@ -237,6 +247,7 @@ def test_watch_responses(watch_id, revision, one, prev, reason) -> None:
     assert options == rpc.WatchCreateRequest(filters=[0, 1], prev_kv=True)
 
 
+@pytest.mark.slow
 @given(KEY, DATA, I64, FLAG, FLAG, FLAG, st.integers(128, 2**64 - 1), NAME)
 def test_requests_and_their_entries(key, value, number, one, two, three, identity, user) -> None:
     get = client.encode_get(key, number, one)

@@ -58,11 +58,13 @@ def read(message: bytes) -> Plan:
     return read_plan(Scanner(b"before" + message + b"after", 6, 6 + len(message)))
 
 
+@pytest.mark.slow
 @given(MESSAGES)
 def test_protobufs_encoding_is_decoded_as_protobuf_decodes_it(message: bytes) -> None:
     assert read(message) == plan_of(rpc.TxnRequest.FromString(message))
 
 
+@pytest.mark.slow
 @given(damaged(MESSAGES))
 def test_a_damaged_message_is_left_to_protobuf_or_read_as_it_would(message: bytes) -> None:
     try:

@@ -56,6 +56,7 @@ def test_an_idle_replica_asks_the_leader_twice_a_second_and_a_voter_never(nodes:
         nodes.ask(1, CLUSTER + "MemberPromote", ID=REPLICA)
 
 
+@pytest.mark.slow
 def test_a_lagging_replica_holds_new_clients_but_not_for_etcdctls_dial_timeout(nodes) -> None:
     nodes.cut_off(REPLICA)
     nodes.run(4_000)

@@ -13,6 +13,7 @@ def test_a_learner_promotes_itself_only_with_the_flag(promotes_itself: bool) -> 
     assert len(nodes[1].node.members.voters) == 1 + promotes_itself
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [MessageType.APP, MessageType.PROP])
 def test_a_learner_tries_again_until_it_votes_and_logs_the_reason_once(lost: MessageType) -> None:
     nodes = Nodes(1, 1, elect=False, promotes_itself=True)

@@ -1,5 +1,7 @@
 """When the leader compacts by itself, and up to where."""
 
+import pytest
+
 from corum.common.values import NS_PER_S
 from corum.server.core.auto_compaction import HOUR_NS, REVISION_INTERVAL_NS, ByRevision, Periodic
 from support.lone_node import Lone
@@ -42,6 +44,7 @@ def test_a_new_leader_continues_the_schedule() -> None:
         assert compactions(policy, 24, start=23) == {23: wanted}
 
 
+@pytest.mark.slow
 def test_a_retention_of_months_compacts() -> None:
     minutes = 90 * 24 * 60
     assert compactions(Periodic(minutes * MINUTE_NS), minutes) == {minutes: 1}

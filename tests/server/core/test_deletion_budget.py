@@ -141,6 +141,7 @@ def test_keys_that_are_written_after_a_refusal_do_not_add_to_the_few() -> None:
     assert member.delete(0, FEW_KEYS) == FEW_KEYS
 
 
+@pytest.mark.slow
 def test_a_lock_is_released_without_space_although_other_keys_were_deleted_before() -> None:
     member = Filled()
     for at in range(2 * FEW_KEYS):
@@ -149,6 +150,7 @@ def test_a_lock_is_released_without_space_although_other_keys_were_deleted_befor
     assert member.ask(KV + "DeleteRange", key=b"01000").deleted == 1
 
 
+@pytest.mark.slow
 def test_keys_that_are_deleted_one_by_one_do_not_fill_the_disk() -> None:
     member = Filled()
     member.resize(0)
@@ -158,6 +160,7 @@ def test_keys_that_are_deleted_one_by_one_do_not_fill_the_disk() -> None:
     assert member.keys == KEYS - FEW_KEYS
 
 
+@pytest.mark.slow
 def test_the_end_of_a_leased_key_is_never_refused() -> None:
     member = Filled(is_leased=True)
     member.resize(0)

@@ -130,6 +130,7 @@ def test_pending_reads_are_retried_with_a_new_leader() -> None:
     assert calls_of(reads.ready(4)) == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_read_over_the_pending_limit_is_refused() -> None:
     """The limit counts waiting reads. Each answered read frees a slot."""
     reads = gathered(*range(WAITING_MAX))

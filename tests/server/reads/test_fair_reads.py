@@ -238,6 +238,7 @@ def test_range_streams_can_be_read_in_the_order_of_their_requests(limit: int) ->
         assert call in member.answered
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [ALL, MEDIUM])
 def test_slow_readers_delay_no_other_client(keys: int) -> None:
     member = Member()
@@ -251,6 +252,7 @@ def test_slow_readers_delay_no_other_client(keys: int) -> None:
     assert sorted(member.answered) == [OTHER, *slow]
 
 
+@pytest.mark.slow
 def test_thousands_of_lists_from_one_client_are_all_answered() -> None:
     member = Member()
     member.clock_step_ns = SLICE_NS // 400

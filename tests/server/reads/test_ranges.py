@@ -75,6 +75,7 @@ def test_a_large_read_transaction_runs_on_a_worker(lone: Lone) -> None:
     assert lone.transport.failures[1_003][1] == errors.FUTURE_REV().text
 
 
+@pytest.mark.slow
 def test_hashes_and_snapshots_are_refused_over_the_reader_limit(lone: Lone) -> None:
     """The client gets a clear error before the backend has no free reader left."""
     node = lone.node

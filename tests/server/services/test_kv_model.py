@@ -152,6 +152,7 @@ def without_txn_headers(response: Any) -> Any:
     return response
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("thresholds", [DEFAULT, SMALL], ids=["at once", "in steps"])
 @pytest.mark.parametrize("seed", range(4))
 def test_answers_keys_and_leases_follow_the_model(seed: int, thresholds: Thresholds) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ STORES = st.builds(
 FREE = st.integers(0, 3 * SEGMENT_BYTES)
 
 
+@pytest.mark.slow
 @given(STORES, FREE, FREE)
 def test_losing_free_space_never_makes_room_for_writes(usage: Usage, one: int, other: int) -> None:
     less, more = limits(usage, min(one, other)), limits(usage, max(one, other))
@@ -57,6 +59,7 @@ def test_deletions_borrow_only_their_reserve_from_a_claim_that_cannot_be_met() -
     assert budget_bytes(100_000) < 0
 
 
+@pytest.mark.slow
 @given(st.integers(32 * MIB, 20 * GIB), st.integers(0, 33))
 def test_a_half_empty_disk_has_spare_space(file_bytes: int, leased_percent: int) -> None:
     usage = store(file_bytes, leased_percent=leased_percent)

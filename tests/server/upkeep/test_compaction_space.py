@@ -40,6 +40,7 @@ def member(tmp_path: Path) -> Iterator[Lone]:
         yield member
 
 
+@pytest.mark.slow
 def test_at_the_quota_a_compaction_grows_the_file_by_less_than_two_percent(member: Lone) -> None:
     backend, store = member.backend, member.node.stores.kv
     before = backend.size
@@ -50,6 +51,7 @@ def test_at_the_quota_a_compaction_grows_the_file_by_less_than_two_percent(membe
     assert backend.size_in_use < before * 0.6
 
 
+@pytest.mark.slow
 def test_a_compaction_waits_for_a_view_that_makes_the_file_grow(member: Lone) -> None:
     backend, store = member.backend, member.node.stores.kv
     before = backend.size
@@ -62,6 +64,7 @@ def test_a_compaction_waits_for_a_view_that_makes_the_file_grow(member: Lone) ->
     assert backend.size < before * 1.02
 
 
+@pytest.mark.slow
 def test_a_compaction_keeps_the_reported_size_and_a_defragmentation_lowers_it(member: Lone) -> None:
     space, store = member.node.space, member.node.stores.kv
     before = space.total_bytes

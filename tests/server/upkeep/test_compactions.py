@@ -34,6 +34,7 @@ def revisions(member: Member) -> int:
     return len(member.backend.range(schema.KEY))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_transactions", [False, True])
 def test_compactions_keep_up_with_turns_that_write_more_than_a_batch(in_transactions: bool) -> None:
     member, rng, keys = Member(compaction_rows=10), Random(1), []
@@ -154,6 +155,7 @@ def test_damage_suspends_a_compaction_and_its_caller_hears_of_it() -> None:
     assert revisions(member) == 1
 
 
+@pytest.mark.slow
 def test_a_compaction_frees_its_memory_without_the_garbage_collector() -> None:
     """A member collects so seldom that hundreds of compactions would add up."""
     member = Member()

@@ -37,6 +37,7 @@ def put(store: Store, key: bytes) -> None:
     write.end()
 
 
+@pytest.mark.slow
 def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
     store, backend, commits = member.node.stores.kv, member.backend, member.node.commits
     answers: list[BaseException | None] = []
@@ -55,6 +56,7 @@ def test_writes_are_committed_while_the_file_is_copied(member: Lone) -> None:
     assert not commits.paused
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not system.is_linux, reason="reads /proc")
 def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lone) -> None:
     answers: list[BaseException | None] = []
@@ -71,6 +73,7 @@ def test_a_worker_frees_the_old_file_also_if_a_view_outlasts_the_copy(member: Lo
     assert not is_replaced_file_open(member.backend.path)
 
 
+@pytest.mark.slow
 def test_only_earlier_compactions_delay_a_defragmentation(member: Lone) -> None:
     store, answers = member.node.stores.kv, []
     for number in range(2_000):
@@ -101,6 +104,7 @@ def test_a_defragmentation_that_waits_does_not_delay_the_leaders_snapshot(member
     assert (answers, node.maintenance.defragmentation.active) == ([None], True)
 
 
+@pytest.mark.slow
 def test_the_copy_is_given_up_if_a_commit_needs_its_space(
     member: Lone, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -62,6 +62,7 @@ JOBS: dict[str, Callable[[Member], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", JOBS)
 def test_a_job_leaves_its_view_and_outlasts_a_compaction(job: str) -> None:
     member = Member()

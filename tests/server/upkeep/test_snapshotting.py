@@ -64,6 +64,7 @@ def fill(lone: Lone, until: int) -> None:
         lone.propose(op.PUT, rpc.PutRequest(key=b"k"))
 
 
+@pytest.mark.slow
 def test_a_large_tree_is_saved_less_often(lone: Lone, log: RecordingLog) -> None:
     """The number of entries between snapshots grows with the size of the last snapshot."""
     value = "x" * (FREE_BYTES + 10 * COUNT * BYTES_PER_ENTRY)

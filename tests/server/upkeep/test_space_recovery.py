@@ -41,6 +41,7 @@ def test_the_alarm_ends_after_a_pause_below_ninety_per_cent(member: Member) -> N
         assert len(member.ask(ALARM).alarms) == alarms
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recovers", [True, False])
 @pytest.mark.parametrize("is_removed", [True, False])
 def test_the_leader_ends_the_alarm_of_a_member_that_is_gone(

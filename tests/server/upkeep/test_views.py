@@ -62,6 +62,7 @@ def test_a_harmless_stalled_download_expires_after_the_long_timeout():
     assert (member.backend.open_views, member.transport.failures[DOWNLOAD][1]) == (0, STALLED)
 
 
+@pytest.mark.slow
 def test_a_stalled_download_near_the_quota_does_not_block_writes_permanently(tmp_path):
     with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
         member = Lone(backend=backend, recovers_space=True, quota_bytes=4 * MIB)

@@ -42,6 +42,7 @@ def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
     assert not node.proposals.queued
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("defragments", [True, False])
 def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: bool) -> None:
     """Few operations can fill the memory, also ones whose entries are small."""

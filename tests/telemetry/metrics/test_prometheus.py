@@ -126,6 +126,7 @@ def test_process_metrics_are_there() -> None:
     assert float(samples["go_goroutines"]) >= 1
 
 
+@pytest.mark.slow
 def test_every_declared_metric_is_updated_or_marked_unmeasured() -> None:
     """A metric that is not measured says so in its help (`unmeasured`), instead of just being 0."""
     source = Path(metrics.__file__).parents[1]
