@@ -126,7 +126,7 @@ def test_top_quits_and_restores_the_terminal(endpoint: str, end: str) -> None:
 
 HANGING_REFRESH = """
 import os, threading
-from corum.cli import top
+from corum.cli.corum import top
 top.REFRESH_S = 0
 top._show_live("", lambda: os.write(2, b"hangs") and threading.Event().wait())
 """

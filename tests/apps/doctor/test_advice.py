@@ -263,6 +263,12 @@ def test_certificates_and_authorities_are_renewed_without_a_restart(three: Produ
     for user in ("root", "nobody"):
         three.certificate(user)
         clients.issue(f"user-{user}", user)
+
+    def reconnect() -> bool:
+        with three.client(login="password") as client:  # with the certificate of `nobody`
+            return bool(client.status())
+
+    until(reconnect, tolerating=(ClientError,))
     shell.sees_no("certificate")
     for old, new, _ in rotations:
         shutil.copy(new.file, old.file)

@@ -428,7 +428,11 @@ class History:
             return host, Given(address=address)
         data, key = self.stores[store]
         backups = SimpleNamespace(
-            store=store, key_file=key, end=lambda: data, newest_value=lambda _: data.values[KEY]
+            store=store,
+            key_file=key,
+            end=lambda: data,
+            newest_value=lambda _: data.values[KEY],
+            values=lambda _: [data.values[KEY]],
         )
         return host, Given("", backups, key, address, is_default_store=bool(own_store))
 

@@ -276,7 +276,13 @@ def _with_presented(cluster: Cluster, options: Options) -> Cluster:
         return cluster
     found = gather(options, [answer.endpoint for answer, _ in cluster.statuses if not answer.error])
     own = {f"{one.serial_number:x}" for one in certificates.read_file(options.tls.cert_file)[:1]}
-    rows = tuple(row for row in found.rows if row.serial not in own)
+    # Doctor's certificate may be a program's new one. It hides only those that are not connected.
+    places = {(row.user, row.address) for row in found.rows if row.serial in own}
+    rows = tuple(
+        row
+        for row in found.rows
+        if row.serial not in own and (row.connections or (row.user, row.address) not in places)
+    )
     return replace(cluster, presented=replace(found, rows=rows))
 
 

@@ -167,6 +167,7 @@ class SimMember(Host[ClientPort]):
         self.jobs = SimJobs(self)
         self._inbox: list[TransportEvent] = []
         self._turn_at_ns: int | None = None
+        self._stall_ns = 0  # a sync that blocked the last process does not block this one
         self._turn_number = 0
         self.failure = None  # also if the boot crashes
         self.disk.held_from = 0
