@@ -13,9 +13,10 @@ import pytest
 import corum
 from support.servers import plain_environment
 
+from .site import Site
+
 pytestmark = pytest.mark.slow
 README = (Path(__file__).resolve().parents[2] / "README.md").read_text()
-LEASE = re.compile(r"\b[0-9a-f]{12,16}\b")
 
 
 def session(text: str) -> list[tuple[str, str]]:
@@ -30,10 +31,8 @@ def session(text: str) -> list[tuple[str, str]]:
 
 
 def test_the_first_session_prints_the_documented_output() -> None:
-    """Only the lease id differs."""
-    section = README.split("## A first session")[1].split("Any other etcd client")[0]
-    commands = session(section)
-    assert len(commands) >= 3
+    commands = session(README.split("## Start")[1].split("\n## ")[0])
+    assert len(commands) >= 2
     with corum.Member() as member:
         for command, output in commands:
             name, *words = shlex.split(command)
@@ -47,7 +46,7 @@ def test_the_first_session_prints_the_documented_output() -> None:
                 timeout=30,
             )
             assert ran.returncode == 0, ran.stderr
-            assert LEASE.sub("<id>", ran.stdout) == LEASE.sub("<id>", output)
+            assert ran.stdout == output
 
 
 def test_the_python_snippets_run() -> None:
@@ -59,3 +58,15 @@ def test_the_python_snippets_run() -> None:
         for snippet in snippets:
             exec(compile(snippet, "README.md", "exec"), {})
     assert "hello" in printed.getvalue()
+
+
+@pytest.mark.process
+def test_a_program_gets_a_folder_that_renews_itself(site: Site) -> None:
+    """The site has no /etc of its own, no timers, and no user but root."""
+    site.run("m1", "corum init --address 10.0.0.1")
+    on_site = {
+        "/etc/corum/app": "corum/app",
+        "app:": "root:",
+        "systemctl enable --now corum-renew@app.timer": "corum access renew --force corum/app",
+    }
+    assert "with a new key" in site.follow("../../README.md#Give a program access", None, on_site)

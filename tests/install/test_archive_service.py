@@ -54,7 +54,7 @@ def test_the_readmes_cluster_lives_through_an_upgrade_and_a_reboot(
         machines.run(machine, f"umask 077; {unpack}; {older}; {install}; rm -r corum-*/")
     with machines.on_bridge(), buckets.serving(tmp_path / "bucket", host="10.0.0.254") as bucket:
         account = " ".join(f"{name}={text}" for name, text in bucket.environment.items())
-        for command in printed("README.md", "Why corum", archive):
+        for command in printed("README.md", "Create a secure cluster", archive):
             machines.run(1, f"export {account}; {command}")
         machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
         machines.wait(1, f"{AS_APP.format(1)} put /app/key kept")
@@ -101,7 +101,7 @@ def test_a_cluster_of_0_8_0_is_upgraded_and_goes_back(
         install(machine, old_archive)
     with machines.on_bridge(), buckets.serving(tmp_path / "bucket", host="10.0.0.254") as bucket:
         account = " ".join(f"{name}={text}" for name, text in bucket.environment.items())
-        for command in printed("README.md", "Why corum", archive):
+        for command in printed("README.md", "Create a secure cluster", archive):
             machines.run(1, f"export {account}; {command}")
         machines.run(1, "corum access add app --prefix /app/ --output /shared/site/app")
         machines.wait(1, f"{AS_APP.format(1)} put /app/key kept")
