@@ -1,4 +1,16 @@
-"""The files of one machine."""
+"""The files of one machine.
+
+| file | contents |
+|---|---|
+| `etcd.env`, `client.env` | `ETCD_*` and `ETCDCTL_*` settings, which never found a cluster |
+| `tls/` | the machine's keys and certificates, and the authorities' certificates |
+| `roster.json` | the newest roster that this machine has verified |
+| `data/`, `audit.log` | the member's data and audit log |
+| `backup.key`, `backup.env` | on voters, the backup's key and the store's variables |
+| `hardware.json`, `witness/` | the ids and stamps that tell this machine from its clones |
+
+The settings have absolute paths. When corum reads them, it moves them to where the home is now.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ cluster id, and machines return to it with rosters that the recovery has never s
 2. What has ended in either roster stays ended: machines, programs, certificates and authorities.
    Only the machine that has recovered the running cluster survives a removal in another history.
 
+Each roster names the cluster id for which it was signed, and every recovery signs a roster.
+A machine that cannot sign hands its roster to a voter.
+
 Releases up to 0.7.0 drop a roster's `past` when they sign. Their rosters are ordered by generation,
 and their removals are recognised by the revoked certificates. `tests/home/model` checks the rule.
 """

@@ -1,4 +1,12 @@
-"""The signed record of a cluster's authorities, machines, invitations, programs and backup."""
+"""The signed record of a cluster's authorities, machines, invitations, programs and backup.
+
+A roster has a generation number and the signature of the members' authority, and is stored at
+`KEY`. A home accepts only a roster that a trusted authority has signed, and never an older one of
+the same cluster. A command stores its change in its own home at once. If the key is lost, a home
+writes its own roster back.
+
+A command raises the format only if every machine can read the new format.
+"""
 
 from __future__ import annotations
 
