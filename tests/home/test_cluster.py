@@ -355,7 +355,7 @@ def test_a_home_keeps_a_backup_and_its_companions_end_with_the_member(tmp_path: 
 def test_a_stolen_voters_disk_opens_nothing_after_the_manuals_steps(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/operating/security.md").read_text()
     section = page.partition("### A disk is stolen")[2].partition("\n#")[0]
-    removal, *renewals, access = re.findall(r"`corum (.*?)`", section)
+    removal, *renewals, access, _list_users = re.findall(r"`corum (.*?)`", section)
     with Machines(tmp_path) as machines:
         machines.found("m1", "--backup", tmp_path / "store")
         machines.add("m2")
