@@ -48,6 +48,7 @@ nav:
           - docs/operating/install.md
           - docs/operating/platforms.md
           - docs/operating/production.md
+          - docs/operating/renewal.md
           - docs/operating/two-sites.md
           - Ansible: docs/operating/ansible.md
           - docs/operating/moving.md

@@ -6,7 +6,7 @@ import pytest
 
 from .site import Site, blocks, steps
 
-CREATE = "production.md#Create a production cluster"
+CREATE = "production.md#Create a secure cluster"
 ROTATE = "production.md#Rotate a certificate authority (CA)"
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(800)]
 

@@ -72,7 +72,7 @@ def test_a_recovery_from_the_wrong_copy_is_taken_back(site: Site) -> None:
 
 @pytest.mark.long
 def test_machines_are_added_repaired_moved_and_removed(site: Site) -> None:
-    site.follow("production.md#Create a production cluster")
+    site.follow("production.md#Create a secure cluster")
     site.etcdctl("m1", "put /app/greeting hello")
     site.follow("members.md#Add a machine")
     site.wait_for_voters(4)
