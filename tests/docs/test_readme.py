@@ -31,7 +31,7 @@ def session(text: str) -> list[tuple[str, str]]:
 
 
 def test_the_first_session_prints_the_documented_output() -> None:
-    commands = session(README.split("## Start")[1].split("\n## ")[0])
+    commands = session(README.split("## Start")[1].split("```")[0])
     assert len(commands) >= 2
     with corum.Member() as member:
         for command, output in commands:
