@@ -133,12 +133,12 @@ class _Inquiry:
         asked = [row for row in self.rows if row.connections and self._is_old(row)]
         if not asked:
             return
-        report(f"Having {_in_words(asked)} connect again, to see which certificate it has now.")
+        report(f"Making {_in_words(asked)} connect again, to see which certificate it has now.")
         self._reconnect(asked, at_once=False)
         if staying := [row for row in asked if self._is_open(row) and not self._returns(row)]:
             self._reconnect(staying, at_once=True)
         if absent := [row for row in asked if not self._returns(row)]:
-            report(f"Warning: {_in_words(absent)} has not returned, and may lack the new files.")
+            report(f"Warning: {_in_words(absent)} has not reconnected, and may lack the new files.")
 
     def _reconnect(self, asked: Sequence[Presented], *, at_once: bool) -> None:
         reconnect(self._options, self._first.recording, asked, at_once=at_once)

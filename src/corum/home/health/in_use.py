@@ -17,7 +17,7 @@ from corum.home.admin.logins import ROOT, Login
 from corum.home.trust import certificates
 from corum.home.trust.roster import Program, Roster
 
-_MEANING: Final = "That was at its last connection. If it still has those files, it is cut off"
+_MEANING: Final = "That was at its last connection. With those files, the program is cut off"
 
 
 def findings(
