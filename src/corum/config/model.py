@@ -272,7 +272,7 @@ class Config:
     peer_local_address: str = _own("", TEXT, "IP address from which this member connects to the others. A home with a host name sets it.")
     enable_client_metrics: bool = _own(True, BOOL, "Serve /metrics and /debug/ on the client ports, not only on --listen-metrics-urls.")
     metrics_client_cert_auth: bool = _own(False, BOOL, "Demand a client certificate signed by --trusted-ca-file on https URLs of --listen-metrics-urls.")
-    refuse_unknown_users: bool = _own(False, BOOL, "While authentication is on, refuse a certificate whose common name is no user even the calls that need no permission. It is on in a cluster of `corum init --from`.")
+    refuse_unknown_users: bool = _own(False, BOOL, "While authentication is on, refuse a certificate whose common name is no user even the calls that need no permission. It is on after `corum init --from`.")
     gateway_cert_auth: bool = _own(False, BOOL, "With --client-cert-auth, let a certificate log in at the JSON gateway as it does over gRPC, except in requests of web pages. It is on in a home.")
     password_cache_ttl: int = _own(_MINUTE, DURATION, "Skip bcrypt for a password that was accepted within this time; 0 turns the cache off.")
     enable_v2_guests: bool = _own(False, BOOL, "While authentication is on, allow requests to /v2/keys without a login, with the permissions of the v2 role guest.")

@@ -153,7 +153,7 @@ class State:
         if point.stored_ns != points.NO_LIMIT:
             self.warnings.append(
                 "the agent's clock was ahead then, so the store's clock has chosen this state. It "
-                "may lack the last two seconds, and in a copy as much as that copy was behind"
+                "may lack the last two seconds, and in a copy also the copy's delay"
             )
         is_newest = self.revision == last.revision and point.revision == points.NO_LIMIT
         known = last.cluster_revision if is_newest else 0

@@ -212,7 +212,7 @@ def backup_files(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
                 "# Check the store's disk, and remove any rule or job that deletes its files.",
                 "# Check that its disk is mounted. Put the files back, if you can. To name them:",
                 f"corum backup verify {shlex.quote(saved.store)}",
-                f"# To give them up: corum backup acknowledge {shlex.quote(saved.store)}",
+                f"# To accept their loss: corum backup acknowledge {shlex.quote(saved.store)}",
             ),
         )
 
@@ -242,7 +242,7 @@ def backup_ages(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
             "If the store is lost with the cluster, so is everything that the copy lacks.",
             (
                 "# On the machine that copies: journalctl -u corum-backup-copy",
-                "# If that copy is given up: corum backup copy TARGET --forget",
+                "# If you no longer keep that copy: corum backup copy TARGET --forget",
             ),
         )
 

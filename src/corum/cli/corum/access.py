@@ -45,7 +45,7 @@ _within_option = partial(
 
 @click.group()
 def access() -> None:
-    """Give programs access to a cluster of `corum init`, and end it."""
+    """Give programs access to a secure cluster, and end it."""
 
 
 access.add_command(renew.renew)
@@ -167,7 +167,7 @@ def list_programs(as_json: bool, shows_all: bool, home: Home) -> None:
         presented = in_use(gathered.rows, gathered.now_s)
         _print_entries(found, presented, as_json, gathered.now_s)
         if gathered.silent:
-            note(f"Note: no answer from {', '.join(gathered.silent)} on certificates in use.")
+            note(f"Note: the certificates in use at {', '.join(gathered.silent)} are unknown.")
 
 
 def _print_entries(
@@ -268,7 +268,7 @@ def remove(
 
     Its certificates stay invalid even if the name is added again.
 
-    With --expiring, it has the program's old connections opened again, and pauses with exit status
+    With --expiring, it makes clients with an old certificate reconnect, and pauses with exit status
     3 if the program still presents such a certificate.
     """
     from corum.home.admin import access as programs
@@ -401,8 +401,8 @@ def _explain_pause(waiting: list[Login], without: tuple[str, ...]) -> None:
     click.echo(f"Paused. These have no new files, and would be cut off: {', '.join(names)}.")
     if renewing := [login.name for login in waiting if login.renewal_life_s]:
         click.echo(
-            f"The folders of {', '.join(renewing)} fetch theirs with `corum access renew`. `corum "
-            "access list` shows where they are. Then run this command again."
+            f"The folders of {', '.join(renewing)} fetch their files with `corum access renew`. "
+            "`corum access list` shows where the folders are. Then run this command again."
         )
     if programs := [name for name in names if name not in ("root", *renewing)]:
         click.echo(

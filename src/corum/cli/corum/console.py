@@ -60,7 +60,7 @@ def _check(connection: Options) -> None:
             return
     raise click.ClickException(
         f"{problem}\nCheck --endpoints and the certificates, or run `corum doctor`. "
-        "On a machine of `corum init`, use sudo."
+        "On a machine of a secure cluster, use sudo."
     )
 
 

@@ -109,8 +109,7 @@ def doctor(
     """Examine a cluster of corum or etcd members and print problems.
 
     One endpoint is enough: the command finds the other members by their advertised client URLs.
-    On a machine of `corum init` or `corum join` it needs no flags, and also checks all that such
-    a cluster promises.
+    On a machine of a secure cluster it needs no flags, and also checks that cluster's promises.
 
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     With --can-stop: 0 yes; 4 no, or the members cannot be examined.

@@ -39,8 +39,8 @@ class _Passing(click.Command):
 def etcdctl(arguments: tuple[str, ...], home: Home) -> None:
     """Run etcdctl with the login of this machine's home.
 
-    On a voter that is root. Flags such as --endpoints override the home's values, and so does
-    ETCDCTL_ENDPOINTS. `corum etcdctl help` lists the commands.
+    A voter's login has the role root. Flags such as --endpoints override the home's values, and so
+    does ETCDCTL_ENDPOINTS. `corum etcdctl help` lists the commands.
     """
     from corum.cli.etcdctl import main
 

@@ -343,7 +343,7 @@ def _pasted_invitation() -> str:
 @repeatable("succeed if there is no such machine")
 @home_option
 def remove_member(name: str, plan: Plan, home: Home) -> JsonObject:
-    """Remove the machine NAME from a cluster of `corum init`, for good.
+    """Remove the machine NAME from a secure cluster, for good.
 
     This removes its member, and ends its login and its invitations. Run it on another machine.
     """
@@ -374,7 +374,7 @@ def remove_member(name: str, plan: Plan, home: Home) -> JsonObject:
 @repeatable("do nothing if this voter saves to STORE with the same variables")
 @home_option
 def use_store(store: str, keep_key: bool, plan: Plan, home: Home) -> JsonObject:
-    """Have the voters of a cluster of `corum init` keep their backup in STORE.
+    """Have the voters of a secure cluster keep their backup in STORE.
 
     Another store must be empty, and gets a new key. With the same store, the command only replaces
     the credentials by those of this shell. A witness gets them even without a quorum.

@@ -205,7 +205,7 @@ def replace(
     how to start it, waits until it has caught up, promotes it, and removes OLD. After an
     interruption, run the same command again.
 
-    On a voter's machine of `corum init`, it also ends the old machine's login.
+    On a voter of a secure cluster, it also ends the old machine's login.
     """
     from corum.client.errors import ClientError
     from corum.common.retry import Blocked

@@ -70,7 +70,7 @@ time_option = click.option(
 
 def store_or_own(context: click.Context, parameter: click.Parameter, store: str | None) -> str:
     if (store := home_backup().get(STORE_VARIABLE) if store is None else store) is None:
-        hint = "On a machine of `corum init` with a backup, root can leave it out."
+        hint = "On a voter of a secure cluster with a backup, root can leave it out."
         raise click.MissingParameter(hint, context, parameter)
     return store
 

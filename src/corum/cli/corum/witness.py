@@ -28,7 +28,7 @@ def witness() -> None:
 @repeatable("if a witness votes, do not wait until both machines can use it")
 @home_option
 def add(port: int | None, plan: Plan, home: Home) -> JsonObject:
-    """Make the backup's bucket the third voter of a cluster of `corum init` that has two.
+    """Make the backup's bucket the third voter of a secure cluster that has two voters.
 
     The bucket must be at a third place. The command measures and tests its server, and waits until
     both machines can use it. No member restarts. After an interruption, run the command again.

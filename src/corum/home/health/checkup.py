@@ -85,7 +85,7 @@ def without_home(found: list[Finding], cluster: Cluster, *, has_endpoints: bool)
     pages = [answer.metrics for answer in cluster.answers if HOME_BREACHES in answer.metrics]
     if not pages:
         return found
-    fact = "could not check the promises of this cluster of `corum init`"
+    fact = "could not check the promises of this secure cluster"
     own = [Finding("note", "promises", "", fact, "That needs a home's files.", steps)]
     for severity in ("critical", "warning"):
         counts = (

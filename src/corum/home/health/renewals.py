@@ -63,7 +63,8 @@ def _overdue(name: str, ledger: Ledger, folder: Folder, roster: Roster, now_s: f
     end = f"expires within {ceil(left_s / DAY_S)} days" if left_s > DAY_S else "ends within a day"
     steps = [f"# On {host}, this says why: journalctl -u corum-renew@{name}"]
     if left_s <= 0:
-        end, steps = "is no longer valid", [f"corum access add {name}", f"# Copy that to {host}."]
+        end = "is no longer valid"
+        steps = [f"corum access add {name}", f"# Copy the new folder to {host}."]
     removal = f"corum access remove {name}"
     is_alone = all(ledger.is_overdue(other, roster, now_s) for other in ledger.folders.values())
     urgent_s = min(CERTIFICATE_CRITICAL_DAYS * DAY_S, OVERDUE / 2 * folder.usage.life_s)
