@@ -15,6 +15,7 @@ from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import is_bbolt
 from corum.backend.warming import Warming
+from corum.common.gotext import format_duration
 from corum.common.system import own_process
 from corum.daemon import boot
 from corum.daemon.log_files import LogFiles
@@ -28,7 +29,7 @@ from corum.mvcc.revision import stored_key
 from corum.server.cluster.derived_members import CORRECTED
 from corum.server.core.ports import NodeConfig
 from corum.server.core.space import QUOTA_DEFAULT
-from corum.telemetry.logger import Logger
+from corum.telemetry.logger import Logger, size_fields
 from corum.wal import DataDir
 from corum.wal.live_check import check_live
 
@@ -90,15 +91,13 @@ def open_data(
 
 def _defragment(backend: Backend, threshold_bytes: int, logger: Logger) -> None:
     """Defragment if that frees at least --bootstrap-defrag-threshold-megabytes."""
-    sizes = {
-        "current-db-size-bytes": backend.size,
-        "current-db-size-in-use-bytes": backend.size_in_use,
-    }
+    sizes = size_fields(backend.size, backend.size_in_use)
     if backend.size - backend.size_in_use < threshold_bytes:
         limit = {"bootstrap-defrag-threshold-bytes": threshold_bytes}
         logger("info", "Skipping defragmentation", **sizes, **limit)
         return
     logger("info", "defragmenting", **sizes)
+    began_ns = time.monotonic_ns()
     job = backend.defragment()
     assert job is not None, "nobody else has the backend yet"
     error = job.run()
@@ -107,7 +106,9 @@ def _defragment(backend: Backend, threshold_bytes: int, logger: Logger) -> None:
     if error is not None:  # not fatal: the original file is still usable
         logger("error", "failed to defragment", error=str(error))
     else:
-        logger("info", "finished defragmenting", **{"current-db-size-bytes": backend.size})
+        sizes = size_fields(backend.size, backend.size_in_use)
+        took = format_duration(time.monotonic_ns() - began_ns)
+        logger("info", "finished defragmenting directory", **sizes, took=took)
 
 
 def with_files(config: NodeConfig, data: DataDir, log: LogFiles) -> NodeConfig:

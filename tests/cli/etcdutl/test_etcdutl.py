@@ -338,6 +338,7 @@ def test_defrag_keeps_everything(run, deep: Path, tmp_path: Path) -> None:
     ran = run("defrag", "--data-dir", tmp_path / "n")
     assert ran.code == 0
     assert "finished defragmenting directory" in ran.err
+    assert '"took"' in ran.err
     assert data.backend.stat().st_size <= size
     backend = LmdbBackend(data.backend)
     assert Store(backend).hash_kv().run().hash == 2302726236

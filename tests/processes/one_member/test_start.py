@@ -149,7 +149,8 @@ def test_startup_defragments_only_above_the_threshold(server: servers.Server) ->
     server.flags = ["--bootstrap-defrag-threshold-megabytes=1"]
     server.start()
     done = [json.loads(line) for line in server.log().splitlines() if "defragmenting" in line]
-    assert done[-1]["msg"] == "finished defragmenting"
+    assert done[-1]["msg"] == "finished defragmenting directory"
+    assert done[-1]["took"].endswith("s")
     assert done[-1]["current-db-size-bytes"] < 1 << 20
     assert server.http("GET", "/health")[0] == 200
 

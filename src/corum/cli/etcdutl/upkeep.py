@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from pathlib import Path
 
 from corum.backend.backend import BackendError
@@ -11,6 +12,7 @@ from corum.backend.lmdb_checksums import written_bytes
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
 from corum.cli.progress import progress_bar
+from corum.common.gotext import format_duration
 from corum.datadir.database import defragment_bbolt, defragment_lmdb, read_hashkv
 from corum.datadir.packed import CannotUnpack, unpacked
 from corum.datadir.stopped import database_of
@@ -54,6 +56,7 @@ def defrag(invocation: Invocation) -> int:
     directory = invocation.values.string("data-dir")
     require(invocation, "data-dir")
     data = DataDir(Path(directory))
+    began_ns = time.monotonic_ns()
     try:
         path = database_of(data)
         before = written_bytes(path)
@@ -70,7 +73,8 @@ def defrag(invocation: Invocation) -> int:
         raise _failed(directory, str(error)) from None
     logs.configure(console=True, outputs=("stderr",))
     sizes = {"current-db-size-bytes-diff": size - before, "current-db-size-bytes": size}
-    logs.get().info("finished defragmenting directory", path=str(path), **sizes)
+    took = format_duration(time.monotonic_ns() - began_ns)
+    logs.get().info("finished defragmenting directory", path=str(path), **sizes, took=took)
     return 0
 
 
