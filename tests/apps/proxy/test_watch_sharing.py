@@ -283,6 +283,17 @@ def test_a_slow_clients_revisions_are_merged_only_beyond_etcds_queue(
     assert len([each for each in rig.got[11] if each.events]) == responses
 
 
+def test_a_watcher_that_a_slow_client_adds_gets_its_revisions_one_by_one(rig: SharingRig) -> None:
+    rig.create(10, b"a")
+    rig.sharing.blocked(11)
+    rig.create(11, b"a")
+    for _ in range(3):
+        rig.write((b"a", b""))
+    rig.sharing.unblocked(11)
+    rig.settle()
+    assert [len(each.events) for each in rig.got[11] if each.events] == [1, 1, 1]
+
+
 def test_compaction_cancels_only_watchers_that_need_the_history(rig: SharingRig) -> None:
     for n in range(5):
         rig.write((b"a", b"%d" % n))

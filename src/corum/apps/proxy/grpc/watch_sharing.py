@@ -324,7 +324,9 @@ class Sharing:
         stream.watchers[number] = watcher
         watcher.next = wanted.start_revision or self.revision + 1
         self.responses.append((stream.call, self._head + watcher.field + created_body()))
-        if not stream.is_blocked:
+        if stream.is_blocked:
+            watcher.was_parked = watcher.next > self.revision
+        else:
             self._place(watcher)
 
     def _cancel(self, stream: Stream, number: int) -> None:
