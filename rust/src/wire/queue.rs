@@ -117,9 +117,17 @@ impl Queue {
             return;
         }
         self.count(data.len());
-        match self.parts.back_mut() {
-            Some(Part::Gathered(last)) if last.len() < BUFFER_BYTES => last.extend_from_slice(data),
-            _ => self.parts.push_back(Part::Gathered(data.to_vec())),
+        let Some(Part::Gathered(last)) = self.parts.back_mut() else {
+            return self.parts.push_back(Part::Gathered(data.to_vec()));
+        };
+        let free = BUFFER_BYTES.saturating_sub(last.len());
+        let (fitting, rest) = data.split_at(free.min(data.len()));
+        last.extend_from_slice(fitting);
+        if !rest.is_empty() {
+            // Buffers that grow by doubling waste up to a third of a stalled stream's memory.
+            let mut next = Vec::with_capacity(BUFFER_BYTES.max(rest.len()));
+            next.extend_from_slice(rest);
+            self.parts.push_back(Part::Gathered(next));
         }
     }
 
@@ -283,6 +291,21 @@ mod tests {
         assert_eq!(held.bytes(), 1010);
         drop((one, other));
         assert_eq!(held.bytes(), 0);
+    }
+
+    #[test]
+    fn a_long_queue_allocates_little_more_than_it_holds() {
+        for size in [100, 4_075, 40_000] {
+            let mut queue = Queue::new(Held::default());
+            while queue.len() < 1 << 20 {
+                queue.push(&vec![0; size]);
+            }
+            let capacities = queue.parts.iter().map(|part| match part {
+                Part::Gathered(bytes) => bytes.capacity(),
+                Part::Kept(_) | Part::Hole(_) => 0,
+            });
+            assert!(capacities.sum::<usize>() < queue.len() + 2 * BUFFER_BYTES);
+        }
     }
 
     #[test]
