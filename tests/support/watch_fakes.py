@@ -78,7 +78,7 @@ class FakeStore:
         return part, b"%d" % (at + limit) if len(part) == limit else b""
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
-        if revision < self.compacted:
+        if revision < self.retained:
             return None
         found = None
         for main, changed, stored in self.history:

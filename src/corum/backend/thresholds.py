@@ -92,7 +92,10 @@ class Thresholds:
     response_bytes: int = MIB
     """Several revisions share a response up to about this size (clients often accept 4 MiB)."""
     compaction_delay_ns: int = 3 * NS_PER_S
-    """How long a compaction keeps its rows for watchers that have just fallen behind."""
+    """How long a compaction waits for the clients of watchers that have fallen behind."""
+    backlogs_bytes: int = 64 * MIB
+    """Bytes that are then queued on all blocked streams together, to save their watchers. One more
+    step or revision may exceed this."""
 
     # ---- the log
     log_bytes_max: int = 16 * MIB
@@ -139,6 +142,7 @@ SMALL: Final = Thresholds(
     slice_bytes=80,
     notify_bytes=1_000,
     response_bytes=60,
+    backlogs_bytes=1_000,
     log_bytes_max=5_000,
     catch_up_bytes_max=5_000,
     archive_block_bytes=500,

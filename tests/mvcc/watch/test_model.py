@@ -103,7 +103,7 @@ class Watching(RuleBasedStateMachine):
         return responses
 
     def take_events(self, stream: int, response) -> None:
-        assert stream not in self.blocked
+        assert stream not in self.blocked or self.store.retains
         watcher = self.watchers[stream, response.watch_id]
         events = [(e.mod, e.key, e.deleted) for e in response.events]
         if watcher.got and not watcher.fragmenting:
@@ -231,6 +231,20 @@ class Watching(RuleBasedStateMachine):
     @rule(back=st.integers(0, 5))
     def compact(self, back) -> None:
         self.store.compacted = max(self.store.compacted, self.store.revision - back)
+
+    @rule(back=st.integers(0, 5))
+    def compact_after_saving(self, back) -> None:
+        """Blocked streams get events only here, and cannot delay the end."""
+        store = self.store
+        before, store.compacted = store.compacted, max(store.compacted, store.revision - back)
+        store.retains = store.compacted - before
+        for _ in range(1_000):
+            if not store.retains or not self.hub.save_history(store.compacted):
+                break
+            self.catch_up()
+        else:
+            pytest.fail("the watchers do not finish")
+        store.retains = 0
 
     @rule(stream=st.sampled_from(STREAMS))
     def reopen(self, stream) -> None:

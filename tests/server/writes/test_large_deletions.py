@@ -84,7 +84,7 @@ def test_a_compaction_is_delayed_only_for_watchers_that_were_synced(member):
     assert [one.compact_revision for one in responses(member, 2)] == [4]
 
 
-def test_a_stalled_watcher_delays_a_compaction_only_briefly(member):
+def test_a_stalled_watcher_delays_a_compaction_only_briefly_and_misses_nothing(member):
     watch(member, 1)
     member.node.stores.watch.blocked(1)
     delete_and_compact(member)
@@ -92,4 +92,5 @@ def test_a_stalled_watcher_delays_a_compaction_only_briefly(member):
         member.turn(100)
     assert len(member.backend.range(schema.KEY)) == 2
     member.turn(100, lambda: member.node.stores.watch.unblocked(1))
-    assert [one.compact_revision for one in responses(member, 1)] == [4]
+    assert first_events(member, 1) == DELETED
+    assert [len(one.events) for one in responses(member, 1)] == [len(KEYS), 1]

@@ -6,7 +6,8 @@ pairs, to be sent in order.
 
 A synced watcher gets its events from `WatchHub.notify`. Any other remembers only the next revision
 that it needs, and reads it from the store later. Nothing is queued per watcher, so a client that
-reads slowly costs no memory here.
+reads slowly costs no memory here. Only before a compaction deletes those revisions are they queued
+in the transport, as far as etcd would have queued them (`WatchHub.save_history`).
 
 Many programs read only the first event of a response. So, as in etcd, revisions share a response
 only for a watcher that starts in the past, or that has fallen further behind than etcd's queue of a

@@ -41,6 +41,11 @@ class _Step:
         self.sent_bytes: dict[Stream, int] = {}
         self.total_bytes = 0
 
+    def first_due(self, watcher: Watcher, hits: list[int]) -> int:
+        """Return the position of the first hit that the watcher has not received."""
+        changes = self.changes
+        return bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
+
 
 class CatchUp:
     """Reads the store for the watchers that are UNSYNCED, SWEPT or GATHERING."""
@@ -109,7 +114,8 @@ class CatchUp:
         """Return the watcher furthest behind. Parks blocked ones and cancels compacted ones."""
         store = self._watchers.store
         while (watcher := queue.first()) is not None:
-            if watcher.stream.blocked:
+            if watcher.stream.blocked and not self._watchers.is_expiring(watcher):
+                self._watchers.unsynced.pop(watcher)
                 self._watchers.park(watcher)
             elif watcher.next < (store.retained if watcher.was_synced else store.compacted):
                 self._responses.cancel_compacted(watcher, out)
@@ -168,10 +174,15 @@ class CatchUp:
             if events.is_damaged:
                 self._responses.cancel_damaged(watcher, out)
                 continue
-            if watcher.stream.blocked or not long.is_read:
+            if not long.is_read:
                 self._watchers.unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
                 continue
             if bodies := events.bodies(batch, long.revision):
+                if not self._takes_events(watcher):
+                    self._watchers.park(watcher)
+                    continue
+                if watcher.stream.blocked:
+                    self._watchers.add_backlog(watcher.stream, 1, size_of(bodies))
                 self._responses.deliver([watcher], bodies, out)
                 watcher.quiet = False
                 self._responses.events_total += events.count
@@ -183,6 +194,16 @@ class CatchUp:
             self._long = None
 
     # ---- reading and sending
+
+    def _takes_events(self, watcher: Watcher) -> bool:
+        """Whether a watcher may be sent events. A blocked stream takes only those that would be
+        lost otherwise, and about as many as etcd queues."""
+        stream, watchers, thresholds = watcher.stream, self._watchers, self._thresholds
+        return not stream.blocked or (
+            watchers.is_expiring(watcher)
+            and stream.backlog_revisions <= thresholds.queued_revisions
+            and watchers.backlogs_bytes < thresholds.backlogs_bytes
+        )
 
     def _read(self, since: int) -> tuple[Sequence[Change], int]:
         """Return the changes of one step, and the revision they end at. Raises LongRevision."""
@@ -207,6 +228,10 @@ class CatchUp:
         for watcher, group in ranged:
             hits, reached = matched.get(group), high
             if hits and changes[hits[-1]][0] >= watcher.next:
+                if not self._takes_events(watcher):
+                    watcher.next = changes[hits[step.first_due(watcher, hits)]][0]
+                    self._watchers.park(watcher)
+                    continue
                 try:
                     reached = self._send_events(step, watcher, group, hits)
                 except BackendCorrupt:  # a previous value
@@ -234,7 +259,7 @@ class CatchUp:
             return 0
         if sent_bytes >= (short_bytes or thresholds.slice_stream_bytes):
             return 0
-        start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
+        start = step.first_due(watcher, hits)
         form = watcher.bits & FORM
         stop = step.batch.cut(hits, start, form, short_bytes) if short_bytes else len(hits)
         reached = changes[hits[stop]][0] - 1 if stop < len(hits) else step.high
@@ -252,6 +277,9 @@ class CatchUp:
                 size += len(response)
             step.sent_bytes[stream] = sent_bytes + size
             step.total_bytes += size
+            if stream.blocked:
+                revisions = {changes[at][0] for at in step.batch.wanted(hits[start:stop], form)}
+                self._watchers.add_backlog(stream, len(revisions), size)
             stream.taken_bytes = stream.taken_bytes + size if short_bytes else 0
             watcher.quiet = False
             self._responses.events_total += stop - start

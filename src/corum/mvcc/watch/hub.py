@@ -11,7 +11,7 @@ from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.revision import Change, split_by_revision
 from corum.mvcc.watch.catch_up import CatchUp
 from corum.mvcc.watch.responses import Output, Responses
-from corum.mvcc.watch.states import BEHIND, GATHERING, SYNCED, UNSYNCED
+from corum.mvcc.watch.states import GATHERING, PARKED, SYNCED, UNSYNCED
 from corum.mvcc.watch.streams import Group, Stream, Watcher
 from corum.mvcc.watch.watchers import History, Watchers
 from corum.mvcc.watch.wire import (
@@ -279,14 +279,29 @@ class WatchHub:
 
     def needs_history(self, revision: int) -> bool:
         """Whether a watcher that was synced has yet to read changes up to `revision`."""
-        return any(
-            watcher.was_synced
-            and watcher.state in BEHIND
-            and self._watchers.store.retained <= watcher.next <= revision
+        return bool(self._needing_history(revision))
+
+    def save_history(self, revision: int) -> bool:
+        """Let the watchers that need changes up to `revision` read them, even on blocked streams.
+
+        Returns whether any still reads. They do so in `sync_slice`, which no client can delay.
+        """
+        watchers, needing = self._watchers, self._needing_history(revision)
+        if watchers.expiring != revision:
+            watchers.expiring = revision
+            for watcher in needing:
+                if watcher.state == PARKED:
+                    watchers.unpark(watcher)
+        return any(watcher.state != PARKED for watcher in needing)
+
+    def _needing_history(self, revision: int) -> list[Watcher]:
+        return [
+            watcher
             for stream in self._streams.values()
             if stream.behind
             for watcher in stream.watchers.values()
-        )
+            if self._watchers.needs_history(watcher, revision)
+        ]
 
     def sync_slice(self) -> Output:
         """Run one bounded step for the watchers that are behind."""

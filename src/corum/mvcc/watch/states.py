@@ -46,13 +46,13 @@ TRANSITIONS: Final[dict[int, dict[int, str]]] = {
     UNSYNCED: {
         SYNCED: "its turn has reached the present",
         UNSYNCED: "its turn has ended before the present",
-        PARKED: "its turn has come while its stream is blocked",
+        PARKED: "its stream is blocked",
         GATHERING: "its next revision is a long one",
         LOST: "its next revision is compacted",
         GONE: CANCELED,
     },
     PARKED: {
-        UNSYNCED: "its stream is no longer blocked",
+        UNSYNCED: "its stream is no longer blocked, or a compaction will wait no longer",
         GONE: CANCELED,
     },
     SWEPT: {
@@ -62,7 +62,8 @@ TRANSITIONS: Final[dict[int, dict[int, str]]] = {
     },
     GATHERING: {
         SYNCED: "the long revision is sent, and is the newest",
-        UNSYNCED: "more revisions follow, its stream is blocked, or the revision is compacted",
+        UNSYNCED: "more revisions follow, or the revision is compacted",
+        PARKED: "its stream is blocked",
         GONE: CANCELED,
     },
     LOST: {GONE: CANCELED},

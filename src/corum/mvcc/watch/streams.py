@@ -55,6 +55,8 @@ class Stream:
     """One Watch call."""
 
     __slots__ = (
+        "backlog_bytes",
+        "backlog_revisions",
         "behind",
         "blocked",
         "client",
@@ -74,6 +76,8 @@ class Stream:
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.blocked = False  # its transport queue is over the high-water mark
+        self.backlog_bytes = 0  # sent although it is blocked
+        self.backlog_revisions = 0
         self.behind = 0  # watchers whose state is in BEHIND
         self.parked: dict[Watcher, None] = {}
         self.taken_bytes = 0  # sent in consecutive short catch-up steps

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from corum.mvcc.revision import Change
 from corum.mvcc.watch.ranges import RangeIndex
-from corum.mvcc.watch.states import FUTURE, GONE, PARKED, SWEPT, SYNCED, UNSYNCED
+from corum.mvcc.watch.states import BEHIND, FUTURE, GONE, PARKED, SWEPT, SYNCED, UNSYNCED
 from corum.mvcc.watch.streams import RevisionQueue, Stream, Watcher
 from corum.mvcc.watch.sweeps import Sweeps
 from corum.mvcc.watch.turns import CatchUpTurns
@@ -66,6 +66,10 @@ class Watchers:
         self.sweeps = Sweeps()
         self.unread: dict[object, int] = {}
         """The number of each client's blocked streams."""
+        self.expiring = 0
+        """The newest revision of a compaction that has stopped waiting for blocked streams."""
+        self.backlogs_bytes = 0
+        """The sum of all streams' `backlog_bytes`."""
 
     def place(self, watcher: Watcher) -> None:
         """Make a watcher FUTURE, SYNCED or UNSYNCED, according to its next revision."""
@@ -98,10 +102,28 @@ class Watchers:
         self.unsynced.push(watcher)
 
     def park(self, watcher: Watcher) -> None:
-        """Set aside a watcher that is the first of its queue, until its stream is read again."""
-        self.unsynced.pop(watcher)
+        """Set aside a watcher that is in no queue, until its stream is read again."""
         watcher.enter(PARKED)
         watcher.stream.parked[watcher] = None
+
+    def unpark(self, watcher: Watcher) -> None:
+        del watcher.stream.parked[watcher]
+        self.unsynced.push(watcher)
+
+    def needs_history(self, watcher: Watcher, revision: int) -> bool:
+        """Whether a watcher fell behind at `revision` or earlier, and can still catch up."""
+        is_behind = watcher.was_synced and watcher.state in BEHIND
+        return is_behind and self.store.retained <= watcher.next <= revision
+
+    def is_expiring(self, watcher: Watcher) -> bool:
+        """Whether a watcher must read its next revision now, or lose it."""
+        return self.store.retained < self.expiring and self.needs_history(watcher, self.expiring)
+
+    def add_backlog(self, stream: Stream, revisions: int, size_bytes: int) -> None:
+        """Count what is sent to a blocked stream, until its client has read it."""
+        stream.backlog_revisions += revisions
+        stream.backlog_bytes += size_bytes
+        self.backlogs_bytes += size_bytes
 
     def set_blocked(self, stream: Stream, is_blocked: bool) -> None:
         assert stream.blocked != is_blocked
@@ -110,9 +132,10 @@ class Watchers:
         if count:
             self.unread[stream.client] = count
         if not is_blocked:
-            for watcher in stream.parked:
-                self.unsynced.push(watcher)
-            stream.parked.clear()
+            self.backlogs_bytes -= stream.backlog_bytes
+            stream.backlog_bytes = stream.backlog_revisions = 0
+            for watcher in list(stream.parked):
+                self.unpark(watcher)
 
     def take_out(self, watcher: Watcher, end: int = GONE) -> None:
         """Remove a watcher from its group or queue for good. `end` is GONE or LOST."""

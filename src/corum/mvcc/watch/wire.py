@@ -99,7 +99,7 @@ class EventBatch:
 
         Each has the revision of its last event. The last body has `reached`, if that is given.
         """
-        hits = self._wanted(hits, form)
+        hits = self.wanted(hits, form)
         if not hits:
             return []
         reached = reached or self._changes[hits[-1]][0]
@@ -119,7 +119,7 @@ class EventBatch:
     ) -> list[Body]:
         """Like `bodies`, but revisions share none unless there are more than `unmerged_max`."""
         by_revision: dict[int, list[int]] = {}
-        for at in self._wanted(hits, form):
+        for at in self.wanted(hits, form):
             by_revision.setdefault(self._changes[at][0], []).append(at)
             if len(by_revision) > unmerged_max:
                 return self.bodies(hits, form, reached)
@@ -129,7 +129,7 @@ class EventBatch:
         """Return the end of the whole revisions from `hits[start]` on that send `size_bytes`."""
         for at in range(start, len(hits)):
             if size_bytes > 0:
-                if self._wanted([hits[at]], form):
+                if self.wanted([hits[at]], form):
                     size_bytes -= self._event(hits[at], form).size
             elif self._changes[hits[at]][0] != self._changes[hits[at - 1]][0]:
                 return at
@@ -137,7 +137,7 @@ class EventBatch:
 
     def encode_fragments(self, hits: Sequence[int], form: int) -> list[Piece]:
         """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
-        events = [self._event(at, form) for at in self._wanted(hits, form)]
+        events = [self._event(at, form) for at in self.wanted(hits, form)]
         return [Piece([joined(some)]) for some in _packed(events, self._fragment_bytes) if some]
 
     def bodies_of(self, whole: Body, form: int) -> list[Body]:
@@ -151,7 +151,8 @@ class EventBatch:
             fragment.insert(0, Piece([FRAGMENT_FIELD]))
         return [Body(whole.revision, fragment) for fragment in fragments]
 
-    def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
+    def wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
+        """Return the hits that pass the form's filters."""
         if not form & (NO_PUT | NO_DELETE):
             return hits
         changes, unwanted = self._changes, (NO_DELETE, NO_PUT)

@@ -183,13 +183,18 @@ class Compactions:
     def _waits_for_history_readers(self, compaction: Compaction, waited_ns: int) -> bool:
         """Whether to delay the first slice for long reads or lagging watchers.
 
-        Watchers read their events from the store, whereas etcd queues them in memory.
+        Watchers read their events from the store, whereas etcd queues them in memory. So after the
+        wait for their clients, they get the time to queue those events.
         """
         store, revision = self._store, compaction.revision
         if store.retained >= revision or self._space.free_bytes() <= 0:
             return False
         if waited_ns < self._delay_ns:
             return store.holds.any_before(revision) or self._watch.needs_history(revision)
+        saving_ns = 2 * self._delay_ns if self._space.is_nearly_full else HOLDS_WAIT_NS
+        if waited_ns < saving_ns and self._watch.save_history(revision):
+            self._applier.changes.wake()
+            return True
         is_urgent = self._is_awaited or self._space.is_nearly_full
         return not is_urgent and waited_ns < HOLDS_WAIT_NS and store.holds.any_before(revision)
 
