@@ -22,22 +22,21 @@ from support.waiting import WAIT_S, until
 
 PAGES = REPOSITORY / "docs/operating"
 ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
-NETWORK = """
+SET_UP = """
 mount -t tmpfs none /run; mount -t tmpfs none /var/lib; mount --bind "$SITE/mnt" /mnt
 if [ -d /etc/systemd ]; then mount -t tmpfs none /etc/systemd; fi
 mkdir -p /run/systemd/system /var/lib/etcd
-ip link add switch up type bridge
+"$0" bridge
 for n in 1 2 3 4 5; do
   mkdir -p "$SITE/m$n/etcd"
   ip netns add m$n
-  ip link add port$n up master switch type veth peer name eth0 netns m$n
-  nsenter --net=/run/netns/m$n sh -ec "
-    ip link set lo up; ip link set eth0 up; ip address add 10.0.0.$n/24 dev eth0"
+  "$0" plug $n /run/netns/m$n
 done
 echo ready
 cat  # until the test ends; the shell reaps orphans meanwhile
 exit
 """
+NETWORK = str(REPOSITORY / "tests/support/network.sh")
 DOCTOR_WARNS = 3
 """A machine that runs tests may have a busy disk."""
 CONFIRMED = "[y/N]: y"
@@ -95,7 +94,7 @@ class Site:
         )
         self._keyboard, self._terminal = os.openpty()
         self._shells: dict[str, subprocess.Popen[str]] = {}
-        self._network = self._spawn(*ISOLATED, "bash", "-ec", NETWORK)
+        self._network = self._spawn(*ISOLATED, "bash", "-ec", SET_UP, NETWORK)
         assert self._network.stdout.readline() == "ready\n"
 
     def close(self) -> None:

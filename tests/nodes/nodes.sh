@@ -12,6 +12,7 @@
 # Logs are in $STATE/nN/var/log.
 set -euo pipefail
 self=$(realpath "$0")
+network=${self%/*/*}/support/network.sh
 STATE=$(realpath -m "${STATE:?names a folder, such as .build/nodes/chart}")
 export STATE
 NODE_ENV=(PATH=/opt/kube:/supplies/tools/bin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root KUBECONFIG=/etc/kubernetes/admin.conf
@@ -53,26 +54,17 @@ on() (
     exec nsenter --target "$(cat "$STATE/n$1/pid")" --net --mount --pid --uts --ipc --cgroup env -i "${NODE_ENV[@]}" "${@:2}"
 )
 
-bridge() {
-    make_groups
-    (join_groups bridge; exec setsid unshare --net sh -c 'echo $$ > "$STATE/net.pid"; exec sleep infinity') < /dev/null > /dev/null 2>&1 &
-    await test -s "$STATE/net.pid"
-    net sh -ec 'ip link set lo up; ip link add br0 address 02:00:00:00:00:fe type bridge; ip address add 10.0.0.254/24 dev br0; ip link set br0 up'
-}
-
 boot() {
     [ ! -e "$STATE/n$1/pid" ] || fail "n$1 runs already"
     mkdir -p "$STATE/n$1"/{disk,work,root,var/{log,lib,tmp}} "$STATE/shared"
-    [ -e "$STATE/net.pid" ] || bridge
+    [ -e "$STATE/net.pid" ] || (make_groups; join_groups bridge; "$network" start "$STATE/net.pid")
     (join_groups "n$1"; exec setsid unshare --net "$self" _wire "$1") < /dev/null >> "$STATE/n$1/var/log/boot" 2>&1 &
     await on "$1" test -S /run/containerd/containerd.sock
 }
 
 _wire() { # Node N's pods have the addresses 10.244.N.*.
-    ip link add eth0 address "02:00:00:00:00:0$1" type veth peer name "v$1" netns "$(cat "$STATE/net.pid")"
-    net ip link set "v$1" master br0 up
+    net "$network" plug "$1" /proc/$$/ns/net
     net ip route replace "10.244.$1.0/24" via "10.0.0.$1"
-    ip link set lo up; ip address add "10.0.0.$1/24" dev eth0; ip link set eth0 up
     ip route add default via 10.0.0.254 # kubeadm wants one; it ends there
     for n in $(seq 9); do [ "$n" = "$1" ] || ip route add "10.244.$n.0/24" via "10.0.0.$n"; done
     echo 1 > /proc/sys/net/ipv4/ip_forward
@@ -155,7 +147,7 @@ services() { # In place of systemd: each program runs once its file exists, and 
     wait
 }
 
-power_off() { net ip link delete "v$1"; end_groups "n$1"; rm "$STATE/n$1/pid"; }
+power_off() { net "$network" unplug "$1"; end_groups "n$1"; rm "$STATE/n$1/pid"; }
 down() {
     [ ! -e "$STATE/groups" ] || end_groups ""
     rm -rf "$STATE"/{groups,net.pid,shared,n[1-9]}

@@ -33,19 +33,15 @@ DROPPED, DELAYED = 1, 2
 CLONE_NEWNET, TUNSETIFF, TUN_WITHOUT_HEADER = 0x40000000, 0x400454CA, 0x1001
 PACKET_BYTES_MAX = 65_536
 ROUTES = f"""
-link set lo up
-tuntap add void mode tun
 tuntap add far mode tun
-link set void up
 link set far up txqueuelen 10000
-address add {ROUTER}/24 dev void
 address add {SERVICES}/32 dev lo
 route add default dev void table {DROPPED}
 route add default dev far table {DELAYED}
 rule add priority 100 table local
 rule delete priority 0
 """
-"""Nobody reads the device `void`, so a packet for a machine that is off gets no answer at all."""
+"""Added to the router of network.sh, whose device `void` drops all packets."""
 NAMESPACES = ("--net", "--uts", "--mount", "--pid", "--kill-child", "--mount-proc")
 BOOT = """
 echo "$NAME" > /proc/sys/kernel/hostname
@@ -71,6 +67,11 @@ def ip(commands: str, *wrapper: str) -> None:
     subprocess.run([*wrapper, need("ip"), "-batch", "-"], input=commands, text=True, check=True)
 
 
+def network(*words: object) -> None:
+    need("ip")
+    subprocess.run([Path(__file__).with_name("network.sh"), *map(str, words)], check=True)
+
+
 @contextmanager
 def router() -> Iterator[None]:
     if os.geteuid() or not os.path.exists("/dev/net/tun"):
@@ -80,10 +81,7 @@ def router() -> Iterator[None]:
         if libc.unshare(CLONE_NEWNET):
             missing("network namespaces")
         try:
-            settings = Path("/proc/sys/net/ipv4")
-            (settings / "ip_forward").write_text("1")
-            for devices in ("all", "default"):
-                (settings / "conf" / devices / "rp_filter").write_text("0")
+            network("router")
             ip(ROUTES)
             yield
         finally:
@@ -121,7 +119,8 @@ class Machine:
 
     def __init__(self, name: str, disk: Path) -> None:
         self.name, self.disk = name, disk
-        self.address = f"10.0.0.{int(name.removeprefix('m'))}"
+        self._number = int(name.removeprefix("m"))
+        self.address = f"10.0.0.{self._number}"
         self.hardware = uuid.uuid4()
         self.cloned_address = ""
         """Another machine's address, which this one believes to have too."""
@@ -156,21 +155,17 @@ class Machine:
             start_new_session=True,
         )
         assert self._init.stdout.readline() == "ready\n"
-        card = f"eth0 address 02:{self.hardware.bytes[:5].hex(':')} netns {self._init.pid}"
-        ip(f"link add {self.name} up type veth peer name {card}")
-        inside = ["link set lo up", "link set eth0 up", f"address add {self.address}/32 dev eth0"]
-        inside.append(f"route add default via {ROUTER} dev eth0 onlink")
+        mac = f"02:{self.hardware.bytes[:5].hex(':')}"
+        network("plug", self._number, f"/proc/{self._init.pid}/ns/net", mac)
         if self.cloned_address:
-            inside.append(f"address add {self.cloned_address}/32 dev lo")
-        ip("\n".join(inside), *self.wrapper)
-        ip(f"route add {self.address}/32 dev {self.name} src {ROUTER}")
+            ip(f"address add {self.cloned_address}/32 dev lo", *self.wrapper)
 
     def power_off(self) -> None:
         """End all programs, without a last packet. Unlike a real disk, this keeps unsynced data."""
         if not self._init:
             return
         try:
-            ip(f"link delete {self.name}")
+            network("unplug", self._number)
         finally:
             self.signal(signal.SIGCONT)  # a stopped nsenter would not reap its child
             self._init.communicate()
