@@ -188,14 +188,14 @@ soak: dev ## the property tests with new examples; ROUNDS=10
 
 ##@ Measure (needs Go)
 
-bench: dev .build/.go ## corum's package beside Go's etcd; BENCH="--quick" WHEEL=FILE
+bench: dev .build/.go ## corum's package beside Go's etcd; BENCH="--quick" WHEEL=FILE SCRIPT=latency
 	@$(PREPARE) build $(if $(WHEEL),,--group=release)
 	@$(BIN)/python benchmarks/package.py $(WHEEL)
-	@$(if $(BENCH),,.build/package/bin/python benchmarks/run.py --minutes)
-	@.build/package/bin/python benchmarks/run.py $(or $(BENCH),--add)
-	@$(if $(BENCH),,.build/package/bin/python benchmarks/disk.py)
+	@$(if $(SCRIPT)$(BENCH),,.build/package/bin/python benchmarks/run.py --minutes)
+	@.build/package/bin/python benchmarks/$(or $(SCRIPT),run).py $(BENCH)
+	@$(if $(SCRIPT)$(BENCH),,.build/package/bin/python benchmarks/disk.py)
 
-bench-fleets: dev native .build/.go ## the same with fleets of clients
+bench-fleets: dev native .build/.go ## the checkout beside Go's etcd, with fleets of clients
 	@$(BIN)/python benchmarks/fleets.py $(BENCH)
 
 bench-sizes: dev native .build/.go ## long jobs at 1 to 30 GB beside Go's etcd; BENCH="--sizes 1"
@@ -204,7 +204,7 @@ bench-sizes: dev native .build/.go ## long jobs at 1 to 30 GB beside Go's etcd; 
 bench-client: dev native ## corum's Python clients beside etcd3 and aetcd; BENCH="--quick"
 	@$(BIN)/python benchmarks/clients.py $(BENCH)
 
-bench-script: dev native .build/.go ## a script of benchmarks/: SCRIPT=latency BENCH="--help"
+bench-script: dev native .build/.go ## a script of benchmarks/README.md, on the checkout: SCRIPT=latency BENCH="--help"
 	@$(BIN)/python benchmarks/$(or $(SCRIPT),replicas).py $(BENCH)
 
 profile: dev native .build/.go ## CPU time per put by stage; PROFILE="'-load txn'"

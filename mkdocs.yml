@@ -25,6 +25,7 @@ validation:
 
 # Pages that their folder's index or another page leads to.
 not_in_nav: |
+  /benchmarks/
   /docs/decisions/
   /docs/reference/etcd/
   /examples/

@@ -6,21 +6,24 @@ import time
 import corum
 from corum.client.requests import put
 from corum.common.values import MIB
-from sections import spread
+from runner import Runner
+from sections import Table, spreads
 
 QUOTA_MIB = 16
 COMPACTIONS, TRANSACTIONS, KEYS, VALUE_BYTES = 25, 40, 10, 10_000
 """The follower misses their product, 100 MB."""
-ROUNDS = 3
+
+RUNNER = Runner(__doc__, "catching up")
+RUNNER.option("--compactions", type=int, default=COMPACTIONS, quick=2)
 
 
-def files_mib() -> list[float]:
+def files_mib(compactions: int) -> list[float]:
     """Return the sizes of the leader's file and the follower's. An alarm makes a put fail."""
     with corum.LocalCluster(3, flags=[f"--quota-backend-bytes={QUOTA_MIB * MIB}"]) as cluster:
         leader, follower = (cluster.members[n] for n in (cluster.leader(), cluster.followers()[0]))
         cluster.pause(follower.name)
         with corum.Client(leader.endpoint) as client:
-            for _ in range(COMPACTIONS):
+            for _ in range(compactions):
                 for _ in range(TRANSACTIONS):
                     puts = [put(str(key), os.urandom(VALUE_BYTES)) for key in range(KEYS)]
                     revision = client.txn([], puts).header.revision
@@ -35,9 +38,10 @@ def files_mib() -> list[float]:
 
 
 def main() -> None:
-    runs = [files_mib() for _ in range(ROUNDS)]
-    leader, follower = map(spread, zip(*runs, strict=True))
-    print(f"MiB: quota {QUOTA_MIB}, the leader's file {leader}, the follower's {follower}")
+    options = RUNNER.parse()
+    table = Table(("quota, MiB", "the leader's file, MiB", "the follower's file, MiB"))
+    table.add(QUOTA_MIB, *spreads(files_mib(options.compactions) for _ in range(options.rounds)))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ A collection stops all of the member's Python threads. Its CPU time is the pause
 The first phase creates the watchers and leases, and in the second a client writes watched keys.
 """
 
-import argparse
 import re
 import sys
 import tempfile
@@ -15,10 +14,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
-
 from corum.pb import rpc
-from sections import spread
+from runner import Runner
+from sections import Table, spreads
 from support import servers
 from support.rpc import Client, Stream
 
@@ -38,6 +36,11 @@ sys.exit(etcd.main(sys.argv[1:]))
 """
 WRITERS = 32
 PUT_PAUSE_S = 0.01
+
+RUNNER = Runner(__doc__, "collector")
+RUNNER.option("--python", default=sys.executable, help="runs the member")
+RUNNER.option("--count", type=int, default=100_000, quick=1_000, help="watchers, and leases")
+RUNNER.option("--seconds", type=int, default=300, quick=2, help="the length of the second phase")
 
 
 def populate(client: Client, watches: Stream, count: int) -> None:
@@ -75,21 +78,19 @@ def phases(python: str, count: int, seconds: int) -> dict[str, list[float]]:
             number = (number + 1) % count
             client.ask(rpc.PutRequest(key=b"k%d" % number))
             time.sleep(PUT_PAUSE_S)
-        return {"creation": pauses_in(created), "writes": pauses_in(member.log()[len(created) :])}
+        return {
+            "creating watchers and leases": pauses_in(created),
+            f"{seconds} s of puts": pauses_in(member.log()[len(created) :]),
+        }
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--python", default=sys.executable, help="runs the member")
-    parser.add_argument("--count", type=int, default=100_000, help="watchers, and leases")
-    parser.add_argument("--seconds", type=int, default=300, help="the length of the second phase")
-    parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
+    options = RUNNER.parse()
     runs = [phases(options.python, options.count, options.seconds) for _ in range(options.rounds)]
-    print("| phase | pauses | CPU ms of all | of the longest |\n|---|---|---|---|")
+    table = Table(("phase", "pauses", "ms of all pauses", "ms of the longest"))
     for phase in runs[0]:
-        columns = zip(*(run[phase] for run in runs), strict=True)
-        print(f"| {phase} | {' | '.join(map(spread, columns))} |")
+        table.add(phase, *spreads(run[phase] for run in runs))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

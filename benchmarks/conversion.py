@@ -5,22 +5,22 @@
 Go's etcd writes the store, with random key names. The disk needs three times its size.
 """
 
-import argparse
 import os
 import random
 import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import corum
 import measure
-import sections
 from corum.client.requests import put
+from runner import Runner, in_turns, scratch
+from sections import Table, spreads
 from support import servers
 from support.servers import Server
 from support.waiting import beside
@@ -28,13 +28,17 @@ from support.waiting import beside
 DATABASE = "member/snap/db"
 FLAGS = (f"--quota-backend-bytes={64 << 30}", "--max-txn-ops=1000", "--snapshot-count=100")
 TIMEOUT_S = 7_200
-COLUMNS = ("job", "release", "seconds", "CPU seconds", "written GB", "file GB", "heap MiB")
+COLUMNS = ("seconds", "CPU seconds", "heap, MiB", "written, GB", "file, GB")
+
+RUNNER = Runner(__doc__, "conversion")
+RUNNER.option("--gigabytes", type=float, default=1, quick=0.005)
+RUNNER.option("--value-bytes", type=int, default=600)
+RUNNER.option("--beside", type=Path, help="the folder with another release's commands")
 
 
-def fill(folder: Path, size_bytes: float, value_bytes: int) -> Path:
-    """Return the data directory of a stopped member of Go's etcd."""
-    program, rng, keys = servers.go_newest(), random.Random(1), 0
-    assert program is not None, "Go's etcd is missing: use `make bench-script SCRIPT=conversion`"
+def fill(folder: Path, size_bytes: float, value_bytes: int) -> tuple[Path, str]:
+    """Return the data directory of a stopped member of Go's etcd, and a text with its size."""
+    program, rng, keys = measure.go_etcd(), random.Random(1), 0
     batch = min(1_000, 1_000_000 // (value_bytes + 100))
     with (
         servers.running(program, folder, *FLAGS) as member,
@@ -47,8 +51,7 @@ def fill(folder: Path, size_bytes: float, value_bytes: int) -> Path:
             client.txn([], [put(name, rng.randbytes(value_bytes)) for name in names])
             keys += batch
         member.stop()
-    print(f"Go's database: {size / 1e9:.2f} GB, {keys:,} keys\n")
-    return member.data_dir
+    return member.data_dir, f"{size / 1e9:.1f} GB, {keys / 1e6:.1f} million keys"
 
 
 def number_in(pid: int, file: str, name: str) -> int:
@@ -64,9 +67,9 @@ def costs(pid: int, is_done: Callable[[], object], data_dir: Path) -> list[float
     return [
         time.monotonic() - began,
         measure.cpu_s(pid),
+        heap_kib / 1_024,
         number_in(pid, "io", "wchar") / 1e9,
         (data_dir / DATABASE).stat().st_size / 1e9,
-        heap_kib / 1_024,
     ]
 
 
@@ -93,26 +96,24 @@ def restore(commands: Path, source: Path, folder: Path) -> list[float]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--gigabytes", type=float, default=1)
-    parser.add_argument("--value-bytes", type=int, default=600)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--beside", type=Path, help="the folder with another release's commands")
-    options = parser.parse_args()
-    releases = {"this": Path(sys.executable).parent}
+    options = RUNNER.parse()
+    releases = {"": Path(sys.executable).parent}
     if options.beside:
-        releases["other"] = options.beside.absolute()
-    with tempfile.TemporaryDirectory(dir=servers.REPOSITORY / ".build") as name:
-        source = fill(Path(name, "old"), options.gigabytes * 1e9, options.value_bytes)
-        print(f"| {' | '.join(COLUMNS)} |\n|{'---|' * len(COLUMNS)}")
-        for job, run in (("first start", first_start), ("restore", restore)):
-            runs: dict[str, list[list[float]]] = {release: [] for release in releases}
-            for release, commands in [*releases.items()] * options.rounds:
-                runs[release].append(run(commands, source, Path(name, "new")))
-                shutil.rmtree(Path(name, "new"))
-            for release, rows in runs.items():
-                cells = (sections.spread(column, 1) for column in zip(*rows, strict=True))
-                print(f"| {job} | {release} | {' | '.join(cells)} |", flush=True)
+        releases[", the other release"] = options.beside.absolute()
+
+    def run(job: Callable[[Path, Path, Path], list[float]], release: str) -> list[float]:
+        with scratch() as target:
+            return job(releases[release], source, target / "new")
+
+    with scratch() as folder:
+        source, size = fill(folder, options.gigabytes * 1e9, options.value_bytes)
+        table = Table((size, *COLUMNS))
+        for title, job in (("first start", first_start), ("restore", restore)):
+            for release, runs in in_turns(
+                releases, options.rounds, partial(run, job), title
+            ).items():
+                table.add(title + release, *spreads(runs, 1, 1, 0, 1, 1))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

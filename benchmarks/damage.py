@@ -1,18 +1,13 @@
 """Damage one place in one member's files, and count what its clients then see.
 
-    make bench-script SCRIPT=damage                  writes its table into docs/benchmarks.md
-    make bench-script SCRIPT=damage BENCH=--quick    only checks that it works
-
 Each trial starts from a copy of the same files. A run without damage gives the right answers.
 The exit status is 1 if corum crashes or gives a wrong answer.
 """
 
-import argparse
 import re
 import resource
 import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -22,19 +17,19 @@ from random import Random
 from typing import NamedTuple
 
 import corum
-import sections
 from corum.client.errors import ClientError, InvalidArgument, OutOfRange, PermissionDenied
 from corum.client.requests import delete, put
-from large_store import FOLDER
-from run import machine, programs
+from loads import NEWEST as GO
+from measure import programs
+from runner import Runner, note, scratch
+from sections import Table
 from support import servers
 from support.clusters import Cluster, call
 from support.member_run import MEMBER_RUN
 from support.servers import Program, Server
 from support.waiting import until
 
-PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
-TRIALS, ROW_S, START_S, REPAIR_S, BLOCK = 42, 120, 8, 20, 4_096
+ROW_S, START_S, REPAIR_S, BLOCK = 120, 8, 20, 4_096
 KINDS = ("value", "key", "any bit", "zeroed", "outdated", "truncated", "deleted")
 TARGETS = {"value": rb"val:[0-9a-f]+", "key": rb"/app/\d{5}", "any bit": rb"[^\0]+"}
 OUTCOMES = ("harmless", "repaired", "refused", "failed request", "crash", "wrong answer")
@@ -46,6 +41,10 @@ KEYS, LEASES = [f"/app/{number:05}" for number in range(500)], range(1, 5)
 COMPACTED, NEWEST = 60, 201
 FALSE_CLAIMS = (InvalidArgument, PermissionDenied, OutOfRange)
 """These errors are wrong answers: they deny a password, a permission or a revision."""
+
+RUNNER = Runner(__doc__, "damage", rounds=0)
+RUNNER.option("--trials", type=int, default=42, quick=2, help="of each row")
+RUNNER.option("--seed", type=int, default=1)
 
 
 class Row(NamedTuple):
@@ -217,17 +216,17 @@ class Trials:
 def measure(row: Row, count: int, seed: int) -> Counter[str]:
     """Run `count` trials, or as many as begin within `ROW_S`."""
     outcomes, rng, end_s = Counter[str](), Random(seed), time.monotonic() + ROW_S
-    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
-        trials = Trials(row, Path(folder))
+    with scratch() as folder:
+        trials = Trials(row, folder)
         try:
             trials.prepare(rng)
             while outcomes.total() < count and time.monotonic() < end_s:
                 kind = KINDS[outcomes.total() % len(KINDS)]
                 place, outcome = trials.run(kind, rng)
                 outcomes[outcome] += 1
-                print(f"{row.title}: {kind}, {place}: {outcome}", flush=True)
+                note(f"{row.title}: {kind}, {place}: {outcome}")
                 if outcome in (FAILED, CRASH, WRONG):
-                    print("   ", trials.victim.log().splitlines()[-1][:300], flush=True)
+                    note("    " + trials.victim.log().splitlines()[-1][:300])
         finally:
             for member in trials.members:
                 member.kill()
@@ -235,27 +234,19 @@ def measure(row: Row, count: int, seed: int) -> Counter[str]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true")
-    parser.add_argument("--seed", type=int, default=1)
-    given = parser.parse_args()
+    given = RUNNER.parse()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    theirs = [Row(f"Go etcd {go.version()}, alone", go, 1) for go in programs(["go-newest"])]
+    theirs = [Row(f"Go etcd {go.version()}, alone", go, 1) for go in programs([GO])]
     ours = [
         Row("corum, alone", servers.ours(), 1),
         Row("three with `corum member run`, one damaged while stopped", MEMBER_RUN, 3),
         Row("the same, its database damaged while it runs", MEMBER_RUN, 3, is_live=True),
     ]
-    found = {row: measure(row, 2 if given.quick else TRIALS, given.seed) for row in theirs + ours}
-    lines = [f"| members | trials | {' | '.join(OUTCOMES)} |", "|---" * (2 + len(OUTCOMES)) + "|"]
+    found = {row: measure(row, given.trials, given.seed) for row in theirs + ours}
+    table = Table(("members", "trials", *OUTCOMES))
     for row, counts in found.items():
-        cells = [row.title, counts.total(), *(counts[outcome] for outcome in OUTCOMES)]
-        lines.append(f"| {' | '.join(map(str, cells))} |")
-    print("\n".join(lines))
-    if not given.quick:
-        about = f"Measured on {machine()['date']}, with seed {given.seed}."
-        sections.write(PAGE, "damage", [about, "", *lines])
+        table.add(row.title, counts.total(), *(counts[outcome] for outcome in OUTCOMES))
+    RUNNER.report(table)
     return any(found[row][CRASH] or found[row][WRONG] for row in ours)
 
 

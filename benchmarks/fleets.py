@@ -2,17 +2,14 @@
 
     python benchmarks/fleets.py                      all shapes
     python benchmarks/fleets.py --only resume        one shape
-    python benchmarks/fleets.py --only ceiling       rewrites its table in docs/benchmarks.md
     python benchmarks/fleets.py --earlier DIR        also the release whose commands are in DIR
-    python benchmarks/fleets.py --report             only write the page from the saved figures
-
-Figures are saved after each run. With --add, a run replaces only its own shapes' figures.
 
 "CPU" is corum's CPU time per operation over etcd's. During each phase another process puts a key
 through a follower. The elections in `failover` follow a kill of the leader.
 
 The shape `ceiling` saturates the cluster with one kind of request after the other. The CPU time of
-the busiest loop per request bounds the rate on any number of cores.
+the busiest loop per request bounds the rate on any number of cores. Only this shape has rounds,
+because its single runs differ by a third. --quick runs each shape only at N.
 """
 
 import argparse
@@ -30,16 +27,14 @@ from statistics import median
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 import production_loads
-import sections
 from loads import EARLIER, NEWEST, OURS, Scene
-from measure import LOADGEN, TICKS_PER_S, Figures, LoadFailed
-from report import number
-from run import FAILURES, machine
+from measure import FAILURES, LOADGEN, TICKS_PER_S, Figures, LoadFailed, go_etcd
+from runner import BUILD, Runner, note, orders, show
+from sections import Table, spread
 from support import servers
 from support.production import Production
 
 FLEET = LOADGEN.with_name("fleet")
-BUILD = servers.REPOSITORY / ".build"
 SAMPLE_S = 0.25
 TIMEOUT_S = 200
 SHAPES = {
@@ -58,9 +53,12 @@ SHAPES = {
 """What the size counts, and the load's further arguments at each size."""
 TROUBLES = ("lost", "missing", "left", "repeated", "elections")
 FAILED = "failed"
-CEILING_ROUNDS = 3  # single runs differ by a third
 Phases = dict[str, dict[str, Figures]]  # phase -> program
 Results = dict[str, dict[str, Phases]]  # shape -> size, or the round of the ceiling
+
+RUNNER = Runner(__doc__, "ceilings")
+RUNNER.option("--only", default="", metavar="REGEX", help="shapes", is_free=True)
+RUNNER.option("--earlier", type=Path, metavar="DIR", help="for the shape ceiling", is_free=True)
 
 
 class Meter:
@@ -142,10 +140,10 @@ def play(shape: str, size: int, side: str, program: servers.Program, found: Phas
     try:
         with production_loads.fresh(program, scene, BUILD / "bench-data") as cluster:
             for phase, figures in phases(cluster, shape, size):
-                print(f"{shape} {size} {phase}, {side}: {figures}", flush=True)
+                note(f"{shape} {size} {phase}, {side}: {figures}")
                 found.setdefault(phase, {})[side] = figures
     except FAILURES as error:
-        print(f"{shape} {size}, {side}: FAILED {error}", flush=True)
+        note(f"{shape} {size}, {side}: FAILED {error}")
         found.setdefault(FAILED, {})[side] = {}
         return False
     return True
@@ -175,19 +173,19 @@ def fleet_row(phase: str, found: dict[str, Figures]) -> list[str]:
     return [phase, f"{ours / theirs:.2f}" if ours and theirs else "", *times, trouble]
 
 
-def fleet_table(results: Results) -> Iterator[str]:
-    yield "| load | phase | CPU | seconds: corum, etcd | longest put: corum, etcd | trouble |"
-    yield "|---|---|---|---|---|---|"
+def fleet_table(results: Results) -> Table:
+    times = ("seconds: corum, etcd", "longest put: corum, etcd")
+    table = Table(("load", "phase", "CPU", *times, "trouble"))
     for shape, (unit, _) in SHAPES.items():
         for size, by_phase in results.get(shape, {}).items() if shape != "ceiling" else ():
             for at, (phase, found) in enumerate(by_phase.items()):
-                cells = ("" if at else f"{int(size):,} {unit}", *fleet_row(phase, found))
-                yield f"| {' | '.join(cells)} |"
+                table.add("" if at else f"{int(size):,} {unit}", *fleet_row(phase, found))
+    return table
 
 
-def ceiling_table(results: Results, side: str = OURS) -> Iterator[str]:
-    yield "| request | busiest loop, µs | ceiling per second | CPU of all members, µs | etcd's |"
-    yield "|---|---|---|---|---|"
+def ceiling_table(results: Results, side: str = OURS, title: str = "request") -> Table:
+    loop = ("busiest loop, µs", "ceiling per second")
+    table = Table((title, *loop, "CPU of all members, µs", "etcd's"))
     rounds = results.get("ceiling", {}).values()
     for phase in dict.fromkeys(chain.from_iterable(rounds)):
         runs = [one[phase] for one in rounds if all(map(one.get(phase, {}).get, (side, NEWEST)))]
@@ -197,55 +195,33 @@ def ceiling_table(results: Results, side: str = OURS) -> Iterator[str]:
             [per_operation_us(run[name], figure) for run in runs]
             for name, figure in ((side, "loop_s"), (side, "cpu_s"), (NEWEST, "cpu_s"))
         )
-        cells = [sections.spread(loop_us, 1), number(round(1e6 / median(loop_us), -2))]
-        cells += map(sections.spread, (ours_us, theirs_us))
-        yield f"| {phase} | {' | '.join(cells)} |"
+        ceiling = f"{round(1e6 / median(loop_us), -2):,.0f}"
+        table.add(phase, spread(loop_us, 1), ceiling, spread(ours_us), spread(theirs_us))
+    return table
 
 
 def run(options: argparse.Namespace, results: Results) -> int:
     """Fill `results`, and return how many runs failed on corum."""
     failures = 0
     for shape in filter(re.compile(options.only).search, SHAPES):
-        programs = {OURS: servers.ours(), NEWEST: servers.go_newest()}
+        programs = {OURS: servers.ours(), NEWEST: go_etcd()}
         if options.earlier and shape == "ceiling":
             programs[EARLIER] = servers.Program(OURS, (str(options.earlier.resolve() / "etcd"),))
         results[shape] = {}
-        sizes = list(SHAPES[shape][1]) * (CEILING_ROUNDS if shape == "ceiling" else 1)
-        for at, size in enumerate(sizes[: 1 if options.quick else None]):
-            found = results[shape].setdefault(str(at if shape == "ceiling" else size), {})
-            for side, program in programs.items():
-                failures += not play(shape, size, side, program, found) and side == OURS
-                save(options.data, results)
+        sizes = list(SHAPES[shape][1])[: 1 if options.quick else None]
+        sizes *= options.rounds if shape == "ceiling" else 1
+        for at, order in enumerate(orders(programs, len(sizes))):
+            found = results[shape].setdefault(str(at if shape == "ceiling" else sizes[at]), {})
+            for side in order:
+                failures += not play(shape, sizes[at], side, programs[side], found) and side == OURS
     return failures
 
 
-def save(path: Path, results: Results) -> None:
-    path.write_text(json.dumps({"machine": machine(), "results": results}))
-
-
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", default="", metavar="REGEX", help="shapes")
-    parser.add_argument("--quick", action="store_true", help="only at N")
-    parser.add_argument("--earlier", type=Path, metavar="DIR", help="for the shape ceiling")
-    parser.add_argument("--add", action="store_true", help="keep the figures of other shapes")
-    parser.add_argument("--report", action="store_true", help="measure nothing, write the page")
-    parser.add_argument("--data", type=Path, default=BUILD / "fleets.json", help="figures")
-    parser.add_argument("--out", type=Path, default=servers.REPOSITORY / "docs/benchmarks.md")
-    options = parser.parse_args()
-    is_kept = options.add and options.data.exists()
-    kept = json.loads(options.data.read_text())["results"] if is_kept else {}
-    failures = 0 if options.report else run(options, kept)
-    data = json.loads(options.data.read_text())
-    where = "measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**data["machine"])
-    lines = [*ceiling_table(data["results"]), "", f"Medians of {CEILING_ROUNDS} runs, {where}"]
-    print(*fleet_table(data["results"]), "", *lines, sep="\n")
-    if options.earlier:
-        print("\nThe earlier release:", *ceiling_table(data["results"], EARLIER), sep="\n")
-    if "ceiling" in data["results"] and not options.quick:
-        sections.write(options.out, "ceilings", lines)
+    results = Results()
+    failures = run(RUNNER.parse(), results)
+    show(fleet_table(results), ceiling_table(results, EARLIER, "request, the earlier release"))
+    RUNNER.report(ceiling_table(results))
     return int(failures > 0)
 
 

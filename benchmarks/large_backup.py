@@ -1,14 +1,11 @@
 """Measure the commands on the backup of a busy week, in a bucket that is 30 ms away.
 
-    python benchmarks/large_backup.py [--files 400000] [--runs 3]
-
 The log files are generated, with ten changes each, and all snapshots hold an empty database. The
 newest point is the worst case: six hours of log files after its snapshot. The bucket is the tests'
 S3 server, in this process. It lists every file, but makes an old one only when that is read. A real
 server may take longer for a listing.
 """
 
-import argparse
 import re
 import subprocess
 import sys
@@ -28,7 +25,8 @@ from corum.mvcc.revision import stored_key
 from corum.pb.kv import KeyValue
 from corum.stores import frames
 from corum.stores.store import Directory
-from sections import spread
+from runner import Runner, note
+from sections import Table, spreads
 from support import buckets, servers
 from support.backups import agent_thread
 
@@ -39,6 +37,9 @@ FILES_PER_COPY = 300
 CHANGES_PER_FILE = 10
 KEYS = 10_000
 SOURCE, TARGET = f"{buckets.STORE}/source", f"{buckets.STORE}/target"
+
+RUNNER = Runner(__doc__, "large backup")
+RUNNER.option("--files", type=int, default=400_000, quick=300)
 
 
 class Week(Directory):
@@ -145,10 +146,8 @@ def run(
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--files", type=int, default=400_000)
-    parser.add_argument("--runs", type=int, default=3)
-    options = parser.parse_args()
+    options = RUNNER.parse()
+    table = Table(("command", "seconds", "CPU seconds", "requests"))
     buckets.Bucket.request_queue_size = 128
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -167,14 +166,14 @@ def main() -> None:
             ("`backup copy`, nothing new", copying, "is complete", 0),
             ("`backup copy`, five minutes new", copying, "is complete", FILES_PER_COPY),
         )
-        print("| command | seconds | CPU seconds | requests |\n|---|---|---|---|")
         for label, line, expected, new_files in rows:
             results: list[tuple[float, float, int]] = []
-            for _ in range(options.runs):
+            for _ in range(options.rounds):
                 week.extend_source(new_files)
                 results.append(run(bucket, week, line.split(), expected))
-            seconds, cpu_s, requests = map(spread, zip(*results, strict=True), (1, 1, 0))
-            print(f"| {label} | {seconds} | {cpu_s} | {requests} |", flush=True)
+            note(f"{label}: {results}")
+            table.add(label, *spreads(results, 1, 1, 0))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

@@ -4,11 +4,9 @@
     python benchmarks/large_store.py --sizes 1 --members 3
     python benchmarks/large_store.py --sizes 0.2 --deleted-keys 50000 --steps compaction,hash
 
-The programs take turns for `--rounds`, each time on a new store.
-Each step's figures are saved at once, and the same command resumes an interrupted run or repeats
-its failed steps. `--afresh` forgets the chosen steps' figures. `--publish` writes the tables of all
-saved figures into docs/benchmarks.md. One store exists at a time. With one member it needs twice
-its size on the disk, or three times with pairs of jobs.
+The programs take turns for `--rounds`, each time on a new store. Each step's figures are saved at
+once and kept until the run ends, so the same command resumes an interrupted run. One store exists
+at a time. With one member it needs twice its size on the disk, or three times with pairs of jobs.
 """
 
 import argparse
@@ -20,20 +18,19 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from itertools import product
 from pathlib import Path
 from typing import Any
 
 import corum
 import long_jobs
 import measure
-import sections
 import size_tables
 from corum.backend.lmdb_checksums import read_ahead
 from corum.cluster.process import ClusterError
 from loads import NEWEST, OURS
 from long_jobs import Stage
-from run import machine, programs
+from runner import BUILD, Runner, listed, note, orders
+from sections import Table
 from support import servers
 
 FLAGS = ("--quota-backend-bytes=137438953472",)
@@ -41,8 +38,6 @@ FILLING = ("--unsafe-no-fsync", "--snapshot-count=200", "--snapshot-catchup-entr
 """Flags for the time of the filling only. A short log keeps its large entries out of the memory."""
 SMALL_PUTS = "fill -keys 400 -batch 1"
 """They end the filling, so that the next start does not replay its large entries."""
-FOLDER = servers.REPOSITORY / ".build" / "bench-sizes"
-PAGE = servers.REPOSITORY / "docs" / "benchmarks.md"
 REVISION_BYTES = 5_250
 """The space in corum's file for a value of loadgen's `fill-pods`, of 3,750 bytes on average."""
 OTHER_BYTES = 1.2e9
@@ -59,6 +54,17 @@ STEPS = (
 USED_UP = ("compaction", "deletion")
 """The jobs that remove what they need. A file `for-JOB` in the store's folder says it is there."""
 COPYING = ("snapshot save", "catch-up", "defragmentation")
+
+RUNNER = Runner(__doc__, "sizes")
+add = RUNNER.option
+add("--sizes", type=listed(float), default=[1, 10, 30], quick=[0.01], help="GB, with commas")
+add("--members", type=int, default=1)
+add("--steps", type=listed(), default=list(STEPS), help=f"default: {','.join(STEPS)}", is_free=True)
+add("--programs", type=listed(), default=[OURS, NEWEST], is_free=True)
+add("--compare-up-to", type=float, default=10, help="larger stores: corum alone, and no pairs")
+add("--deleted-keys", type=int, default=1_000_000, quick=5_000)
+add("--folder", type=Path, default=BUILD / "bench-sizes", help="stores and figures", is_free=True)
+add("--afresh", action="store_true", help="do not resume an interrupted run", is_free=True)
 
 
 def _needs_spare(jobs: list[str], later: list[list[str]]) -> bool:
@@ -147,7 +153,7 @@ class Run:
             subprocess.run(["sync", "--file-system", self._folder], check=True)
             for path in self._folder.rglob("snap/db") if is_warm else ():
                 read_ahead(path)
-            return long_jobs.measured(stage, jobs) | {"is_warm": is_warm}
+            return long_jobs.measured(stage, jobs)
 
     def _check_disk(self, steps: list[list[str]]) -> None:
         """Exit now rather than fill the disk later."""
@@ -175,7 +181,7 @@ class Run:
                 self._prepare(jobs, left[at + 1 :])
                 results[step] = self._step(jobs)
             except (measure.LoadFailed, ClusterError, subprocess.SubprocessError) as error:
-                print(error, file=sys.stderr)
+                note(error)
                 results[step] = {"failed": str(error).partition("\n")[0][:200]}
             save()
             self._report(step, results[step].get("failed") or f"{time.monotonic() - began:.0f} s")
@@ -185,67 +191,55 @@ class Run:
         servers.remove_folder(self._folder)
 
     def _report(self, step: str, outcome: str) -> None:
-        print(f"{self._title}: {step}: {outcome}", file=sys.stderr)
+        note(f"{self._title}: {step}: {outcome}")
 
 
 def parse() -> argparse.Namespace:
-    def listed(kind: Callable[[str], Any]) -> Callable[[str], list[Any]]:
-        return lambda text: [kind(word.strip()) for word in text.split(",")]
-
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    add = parser.add_argument
-    add("--sizes", type=listed(float), default=[1.0, 10.0, 30.0], help="GB, separated by commas")
-    add("--members", type=int, default=1)
-    add("--rounds", type=int, default=3)
-    add("--steps", type=listed(str), default=list(STEPS), help=f"default: {','.join(STEPS)}")
-    add("--programs", type=listed(str), default=[OURS, NEWEST])
-    add("--compare-up-to", type=float, default=10, help="larger stores: corum alone, and no pairs")
-    add("--deleted-keys", type=int, default=1_000_000)
-    add("--folder", type=Path, default=FOLDER, help="stores and figures")
-    add("--afresh", action="store_true", help="measure the chosen steps again")
-    add("--publish", action="store_true", help="write the tables into docs/benchmarks.md")
-    options = parser.parse_args()
+    options = RUNNER.parse()
     if unknown := {job for step in options.steps for job in step.split(" + ")} - {*long_jobs.JOBS}:
-        parser.error(f"no job {min(unknown)!r}; choose among {', '.join(long_jobs.JOBS)}")
+        RUNNER.error(f"no job {min(unknown)!r}; choose among {', '.join(long_jobs.JOBS)}")
     if {*options.programs} - {OURS, NEWEST} or min(options.sizes) < 0.01:
-        parser.error(f"the programs are {OURS} and {NEWEST}, and a size is at least 0.01")
+        RUNNER.error(f"the programs are {OURS} and {NEWEST}, and a size is at least 0.01")
     return options
+
+
+def compare(
+    options: argparse.Namespace, size: float, saved: dict[str, Any], save: Callable[[], None]
+) -> Table:
+    """Measure one size. `saved` has the figures by program and round, and by step."""
+    is_compared = size <= options.compare_up_to
+    steps = [step for step in options.steps if is_compared or " + " not in step]
+    chosen = measure.programs([one for one in options.programs if is_compared or one == OURS])
+    rounds: dict[str, list[dict[str, Any]]] = {program.name: [] for program in chosen}
+    for number, order in enumerate(orders(chosen, options.rounds)):
+        for program in order:
+            results = saved.setdefault(f"{program.name} {number}", {})
+            Run(options, program, size).measure(steps, results, save)
+            rounds[program.name].append(results)
+    members = "one member" if options.members == 1 else f"{options.members} members"
+    cache = ", cold cache" if size * 1e9 * options.members > CACHE_BYTES else ""
+    return size_tables.table(f"{size:g} GB, {members}{cache}", steps, rounds)
 
 
 def main() -> None:
     options = parse()
     options.folder.mkdir(parents=True, exist_ok=True)
-    path = options.folder / "rounds.json"
+    path = options.folder / "interrupted.json"
     saved = json.loads(path.read_text()) if path.exists() else {}
 
     def save() -> None:
         path.with_suffix(".part").write_text(json.dumps(saved, indent=1))
         path.with_suffix(".part").replace(path)
 
-    runs: list[tuple[Run, list[str], dict[str, Any]]] = []
-    for size in options.sizes:
-        is_compared = size <= options.compare_up_to
-        steps = [step for step in options.steps if is_compared or " + " not in step]
-        store = {"gigabytes": size, "members": options.members, "rounds": {}}
-        store = saved.setdefault(f"{size:g}x{options.members}", store)
-        chosen = programs([one for one in options.programs if is_compared or one == OURS])
-        for number, program in product(range(options.rounds), chosen):
-            results = store["rounds"].setdefault(program.name, {}).setdefault(str(number), {})
-            for step in steps if options.afresh else ():
-                results.pop(step, None)
-            runs.append((Run(options, program, size), steps, results))
-    for run, steps, results in runs:
-        run.measure(steps, results, save)
-        for step in (step for step in STEPS if step in results):  # the order of the table
-            results[step] = results.pop(step)
-        save()
-    lines = ["Measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**machine())]
-    lines += size_tables.tables([size_tables.Store(**store) for store in saved.values()])
-    print("\n".join(lines))
-    if options.publish:
-        sections.write(PAGE, "sizes", lines)
+    settings = f"{options.members} members, {options.deleted_keys} deleted keys, {sys.prefix}"
+    names = {size: f"{size:g} GB, {settings}" for size in options.sizes}
+    for name in names.values():
+        if options.afresh or name not in saved:
+            saved[name] = {}
+    RUNNER.report(*(compare(options, size, saved[name], save) for size, name in names.items()))
+    for name in names.values():
+        del saved[name]
+    save()
 
 
 if __name__ == "__main__":

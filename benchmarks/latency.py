@@ -1,7 +1,6 @@
 """What a caller waits for, on three members whose disks and links take time; needs strace.
 
-    python benchmarks/latency.py                     all rows; rewrites docs/benchmarks.md
-    python benchmarks/latency.py --only '1 ms.*get'  some rows; only prints
+    python benchmarks/latency.py --only '1 ms.*get'
 
 Both clusters run at once, and take turns under the load.
 """
@@ -9,20 +8,19 @@ Both clusters run at once, and take turns under the load.
 import argparse
 import os
 import re
-import statistics
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import product
 from pathlib import Path
+from statistics import median
 
 import corum
-import sections
-from loads import NEWEST, OURS, Load
-from measure import LOADGEN, generate
-from run import machine, programs
-from support.servers import REPOSITORY, Program, Server, free_port, remove_folder
+from loads import Load
+from measure import LOADGEN, generate, go_etcd
+from runner import Runner, in_turns, scratch
+from sections import Table, spread
+from support.servers import Program, Server, free_port, ours
 
 DELAY = LOADGEN.with_name("delay")
 SYNC_MS = 2
@@ -36,11 +34,16 @@ SLOW_SYNCS = (
 )
 """The filter keeps strace from stopping the member at any other system call."""
 
+RUNNER = Runner(__doc__, "latency")
+RUNNER.option(
+    "--only", default="", quick="1 ms.*leader", metavar="REGEX", help="rows", is_free=True
+)
+RUNNER.option("--seconds", type=float, default=1.5, quick=1, help="of each load")
+
 
 @contextmanager
 def cluster(program: Program, round_trip_ms: int, folder: Path) -> Iterator[dict[str, Server]]:
     """Start three members behind a relay, and yield the leader and a follower."""
-    remove_folder(folder)
     members = [Server(program, folder / n, name=n, wrapper=SLOW_SYNCS) for n in ("a", "b", "c")]
     listed = ",".join(f"{member.name}={member.peer_url}" for member in members)
     routes = []
@@ -49,7 +52,6 @@ def cluster(program: Program, round_trip_ms: int, folder: Path) -> Iterator[dict
         member.flags = [f"--listen-peer-urls=http://{inner}", f"--initial-cluster={listed}"]
         routes.append(f"127.0.0.1:{member.peer_port}={inner}")
     with ExitStack() as stack:
-        stack.callback(remove_folder, folder)
         argv = [DELAY, f"{round_trip_ms / 2}ms", *routes]
         relay = stack.enter_context(subprocess.Popen(argv, stdout=subprocess.PIPE))
         stack.callback(relay.kill)
@@ -68,48 +70,35 @@ def place_of(member: Server) -> str:
     return "leader" if status.leader == status.header.member_id else "follower"
 
 
-def row(sides: list[Server], words: str, rounds: int) -> list[str]:
-    """Return the cells for corum's member and etcd's: their median times, and the ratio."""
-    load = Load("", "", f"{words} -connections 1 -seconds 1.5 -warmup 0.3")
-    pairs = [
-        [generate(side.endpoint, [], load, False)["p50_us"] / 1_000 for side in sides]
-        for _ in range(rounds)
-    ]
-    times = [f"{statistics.median(side):.2f} ms" for side in zip(*pairs, strict=True)]
-    return [*times, sections.spread((ours / theirs for ours, theirs in pairs), 2)]
+def cells(sides: dict[str, Server], words: str, options: argparse.Namespace) -> list[str]:
+    """Return the median times of corum's member and etcd's, and the ratio."""
+    load = Load("", "", f"{words} -connections 1 -seconds {options.seconds} -warmup 0.3")
 
+    def median_ms(side: str) -> float:
+        return generate(sides[side].endpoint, [], load, False)["p50_us"] / 1_000
 
-def table(only: str, rounds: int) -> Iterator[str]:
-    yield "| round trip | request | callers | at | corum | etcd | ratio |"
-    yield "|---|---|---|---|---|---|---|"
-    for round_trip_ms in ROUND_TRIPS_MS:
-        with ExitStack() as stack:
-            folder = REPOSITORY / ".build/bench-data"
-            clusters = [
-                stack.enter_context(cluster(program, round_trip_ms, folder / program.name))
-                for program in programs([OURS, NEWEST])
-            ]
-            for request, callers, place in product(REQUESTS, CALLERS, PLACES):
-                title = f"| {round_trip_ms} ms | {request} | {callers} | {place} |"
-                if re.search(only, title):
-                    words = f"{REQUESTS[request]} -clients {callers}"
-                    cells = row([one[place] for one in clusters], words, rounds)
-                    yield f"{title} {' | '.join(cells)} |"
+    runs = in_turns(sides, options.rounds, median_ms, f"{words}, ms of ").values()
+    ratios = (our / their for our, their in zip(*runs, strict=True))
+    return [*(f"{median(side):.2f} ms" for side in runs), spread(ratios, 2)]
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", default="", metavar="REGEX", help="rows of the table")
-    parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
-    lines = ["Measured on {date}: {cpu}, {memory} memory, Python {python}.".format(**machine()), ""]
-    for line in table(options.only, options.rounds):
-        print(line, flush=True)
-        lines.append(line)
-    if len(sys.argv) == 1:
-        sections.write(REPOSITORY / "docs/benchmarks.md", "latency", lines)
+    options = RUNNER.parse()
+    table = Table(("round trip", "request", "callers", "at", "corum", "etcd", "ratio"), names=4)
+    for trip_ms in ROUND_TRIPS_MS:
+        rows = product([f"{trip_ms} ms"], REQUESTS, map(str, CALLERS), PLACES)
+        if not (chosen := [row for row in rows if re.search(options.only, " | ".join(row))]):
+            continue
+        with scratch() as folder, ExitStack() as stack:
+            clusters = {
+                program.name: stack.enter_context(cluster(program, trip_ms, folder / program.name))
+                for program in (ours(), go_etcd())
+            }
+            for trip, request, callers, place in chosen:
+                sides = {name: members[place] for name, members in clusters.items()}
+                words = f"{REQUESTS[request]} -clients {callers}"
+                table.add(trip, request, callers, place, *cells(sides, words, options))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

@@ -6,20 +6,16 @@ Requests pass dispatch, Raft, the peers' codec, the log's framing and LMDB. Work
 apart. Under `valgrind --tool=callgrind --instr-atstart=no`, pass --callgrind to count instructions.
 """
 
-import argparse
 import gc
 import os
 import random
 import subprocess
-import sys
 import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 from unittest import mock
-
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from corum import _transport
 from corum.api.grpc.dispatch import Calls
@@ -34,10 +30,12 @@ from corum.server.assembly import services_of
 from corum.server.core.compatibility import LEVEL_HEADER
 from corum.server.core.peering import NoPeers
 from corum.wal import records
+from runner import Runner, show
+from sections import Table
 from support.lone_node import CALLER, Lone
 
 URLS = {f"m{n}": [f"http://127.0.0.1:{2380 + n}"] for n in range(3)}
-KEYS, BATCH, ROUNDS = 6_000, 60, 100
+KEYS, BATCH = 6_000, 60
 SMALL, LARGE = b"/registry/small/default/%06d", b"/registry/pods/default/%06d"
 
 
@@ -157,13 +155,18 @@ KINDS: dict[str, tuple[str, int, Callable[[int], object]]] = {
 }
 """The method, the requests at a time, and a function that makes one for a random key number."""
 
+RUNNER = Runner(__doc__, rounds=100)
+RUNNER.option("kinds", nargs="*", default=list(KINDS))
+RUNNER.option("--callgrind", action="store_true")
 
-def measure(cluster: Cluster, kind: str, is_counted: bool) -> None:
+
+def measure(cluster: Cluster, kind: str, count: int, is_counted: bool) -> tuple[float, float]:
+    """Return the µs per request of the leader's loop, and of its workers."""
     method, batch, request = KINDS[kind]
     rng, leader, samples = random.Random(1), cluster.leader, []
     rounds = [
         [request(rng.randrange(KEYS)).SerializeToString() for _ in range(batch)]
-        for _ in range(ROUNDS)
+        for _ in range(count)
     ]
     for messages in rounds[:20]:
         cluster.run(method, messages)
@@ -176,15 +179,12 @@ def measure(cluster: Cluster, kind: str, is_counted: bool) -> None:
     if is_counted:
         subprocess.run(["callgrind_control", f"--dump={kind}", str(os.getpid())], check=True)
         subprocess.run(["callgrind_control", "-i", "off", str(os.getpid())], check=True)
-    loop_us, workers_us = sorted(samples)[ROUNDS // 4]  # other processes only add time
-    print(f"{kind}: leader's loop {loop_us:.1f} µs, workers {workers_us:.1f} µs", flush=True)
+    return sorted(samples)[count // 4]  # other processes only add time
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("kinds", nargs="*", default=list(KINDS))
-    parser.add_argument("--callgrind", action="store_true")
-    options = parser.parse_args()
+    options = RUNNER.parse()
+    table = Table(("request", "leader's loop, µs", "workers, µs"))
     gc.set_threshold(*THRESHOLDS)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(folder)
@@ -196,7 +196,9 @@ def main() -> None:
         for _ in range(20):  # an idle member commits its index
             cluster.run("Range", [], 100)
         for kind in options.kinds:
-            measure(cluster, kind, options.callgrind)
+            found_us = measure(cluster, kind, options.rounds, options.callgrind)
+            table.add(kind, *(f"{us:.1f}" for us in found_us))
+    show(table)
 
 
 if __name__ == "__main__":

@@ -4,19 +4,20 @@ import json
 import os
 import re
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
-from loads import Load, Scene
-from support.servers import REPOSITORY, Program, Server, etcdctl, remove_folder
+from corum.cluster.process import ClusterError
+from loads import NEWEST, OLD, OURS, Load, Scene
+from runner import BUILD
+from support import servers
+from support.servers import Program, Server, etcdctl, remove_folder
 
-LOADGEN = REPOSITORY / ".build" / "bin" / "loadgen"
-ETCDCTL = REPOSITORY / ".build" / "bin" / "etcdctl"
+LOADGEN = BUILD / "bin/loadgen"
+ETCDCTL = BUILD / "bin/etcdctl"
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 LOAD_TIMEOUT_S = 900
 SETTLE_S = 1.0
@@ -25,6 +26,29 @@ Figures = dict[str, float]
 
 class LoadFailed(Exception):
     """The load generator failed or its requests did."""
+
+
+FAILURES = (
+    LoadFailed,
+    servers.ServerFailed,
+    ClusterError,
+    OSError,
+    subprocess.TimeoutExpired,
+    AssertionError,
+)
+
+
+def programs(names: list[str]) -> list[Program]:
+    """Return those of the programs that are installed."""
+    known = {OLD: servers.go35(), NEWEST: servers.go_newest(), OURS: servers.ours()}
+    return [program for name in names if (program := known[name])]
+
+
+def go_etcd() -> Program:
+    program = servers.go_newest()
+    if program is None:
+        raise SystemExit("Go's etcd is missing: `make go-programs` builds it")
+    return program
 
 
 def family(pid: int) -> list[int]:

@@ -6,29 +6,29 @@ Go's etcd writes the store, with values like Kubernetes' pods. The machines are 
 one, so they share its cores and its disk, which needs six times the store's size.
 """
 
-import argparse
 import subprocess
-import tempfile
 import time
 from pathlib import Path
 
 import measure
-import sections
 from corum.client.errors import ClientError
+from runner import Runner, note, scratch
+from sections import Table, spread
 from support import servers
 from support.homes import CORUM, Machines
 from support.waiting import until
 
-ROUNDS = 3
 KEY_BYTES = 5_000
 """The space in Go's file for a key of loadgen's `fill-pods`."""
+STAGES = ("`init` has ended", "a program has written", "three machines vote")
+
+RUNNER = Runner(__doc__, "moving in")
+RUNNER.option("--gigabytes", type=float, default=1, quick=0.005)
 
 
 def fill(folder: Path, keys: int) -> Path:
     """Return the data directory of a stopped member of Go's etcd."""
-    program = servers.go_newest()
-    assert program is not None, "Go's etcd is missing: use `make bench-script SCRIPT=move_in`"
-    with servers.running(program, folder, f"--quota-backend-bytes={8 << 30}") as member:
+    with servers.running(measure.go_etcd(), folder, f"--quota-backend-bytes={8 << 30}") as member:
         load = f"-clients 8 -connections 2 -load fill-pods -keys {keys} -total {keys}"
         command = [measure.LOADGEN, "-endpoint", member.endpoint, *load.split()]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
@@ -47,41 +47,40 @@ def move(machines: Machines, source: Path, keys: int) -> dict[str, float]:
 
     def reached(what: str) -> None:
         stages[what] = time.monotonic() - began
-        print(f"{stages[what]:6.1f} s  {what}", flush=True)
+        note(f"{stages[what]:6.1f} s  {what}")
 
     began = time.monotonic()
     corum("m1", "init", *machines.place("m1"), "--from", source)
-    reached("init has ended")
+    reached(STAGES[0])
     machines.start("m1")
     corum("m1", "access", "add", "app", "--admin", "--output", machines.folder / "app")
     with machines.program(machines.folder / "app") as app:
         until(lambda: app.put("moved", "yes"), tolerating=(ClientError,))
-    reached("a program has written")
+    reached(STAGES[1])
     for name in ("m2", "m3"):
         corum(name, "join", "-", given=corum("m1", "invite", *machines.place(name)))
         machines.start(name)
         machines.settle(name)
-        reached(f"{name} votes")
+        reached(STAGES[2] if name == "m3" else "two machines vote")
     with machines.program(machines.folder / "app", through="m3") as client:
         assert client.range("", prefix=True, limit=1).count > keys
-        print(f"corum's database: {client.status().db_size / 1e9:.2f} GB")
+        note(f"corum's database: {client.status().db_size / 1e9:.2f} GB")
     return stages
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--gigabytes", type=float, default=1)
-    keys = int(parser.parse_args().gigabytes * 1e9 / KEY_BYTES)
-    with tempfile.TemporaryDirectory(dir=servers.REPOSITORY / ".build") as name:
-        source = fill(Path(name, "old"), keys)
+    options, runs = RUNNER.parse(), []
+    keys = int(options.gigabytes * 1e9 / KEY_BYTES)
+    with scratch() as folder:
+        source = fill(folder / "old", keys)
         size = (source / "member/snap/db").stat().st_size
-        print(f"Go's database: {size / 1e9:.2f} GB, {keys} keys", flush=True)
-        runs = []
-        for _ in range(ROUNDS):
-            with tempfile.TemporaryDirectory(dir=name) as homes, Machines(Path(homes)) as machines:
+        for _ in range(options.rounds):
+            with scratch() as homes, Machines(homes) as machines:
                 runs.append(move(machines, source, keys))
-    for stage in runs[0]:
-        print(f"| {stage} | {sections.spread((run[stage] for run in runs), 1)} |")
+    table = Table((f"{size / 1e9:.2f} GB, {keys:,} keys", "seconds until then"))
+    for stage in STAGES:
+        table.add(stage, spread((run[stage] for run in runs), 1))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

@@ -11,8 +11,8 @@ import sysconfig
 import tempfile
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
-ENVIRONMENT = ROOT / ".build/package"
+from runner import PACKAGE, ROOT
+
 VERSION = sysconfig.get_python_version()
 
 
@@ -27,11 +27,11 @@ def install(wheel: Path) -> None:
     """Use the system's Python, as the Debian package does, if it has the version of .venv's."""
     system = Path(f"/usr/bin/python{VERSION}")
     python = system if system.exists() else sys.executable
-    subprocess.run([python, "-m", "venv", "--clear", "--without-pip", ENVIRONMENT], check=True)
-    pip = [sys.executable, "-m", "pip", f"--python={ENVIRONMENT / 'bin/python'}", "install"]
+    subprocess.run([python, "-m", "venv", "--clear", "--without-pip", PACKAGE], check=True)
+    pip = [sys.executable, "-m", "pip", f"--python={PACKAGE / 'bin/python'}", "install"]
     subprocess.run([*pip, "--quiet", "--no-deps", "--no-index", wheel], check=True)
     # .venv has the dependencies in the package's versions, and what the benchmarks import.
-    site = ENVIRONMENT / f"lib/python{VERSION}/site-packages"
+    site = PACKAGE / f"lib/python{VERSION}/site-packages"
     (site / "checkout.pth").write_text(f"{sysconfig.get_path('purelib')}\n")
 
 
@@ -44,7 +44,7 @@ def main() -> None:
             install(given.wheel or build(Path(out)))
     except subprocess.CalledProcessError as error:  # the command has said why
         sys.exit(error.returncode)
-    subprocess.run([ENVIRONMENT / "bin/corum", "version"], check=True)
+    subprocess.run([PACKAGE / "bin/corum", "version"], check=True)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ a package of corum decides the stage. The other threads are Rust's or workers; t
 read from /proc by thread name.
 """
 
-import argparse
 import collections
 import ctypes
 import json
@@ -20,6 +19,9 @@ import threading
 import time
 from pathlib import Path
 from types import FrameType
+
+from runner import Runner
+from sections import Table
 
 INTERVAL_NS = 1_000_000
 SIGEV_THREAD_ID = 4
@@ -40,6 +42,11 @@ STAGES: tuple[tuple[str, str], ...] = (  # first match wins; paths below src/cor
     (r"server/", "server"),
     (r"daemon/", "runtime: poll, answers, hand-over"),
 )
+
+RUNNER = Runner(__doc__, rounds=0)
+RUNNER.option("words", nargs="?", default="-load put -clients 200 -connections 20")
+RUNNER.option("--seconds", type=float, default=8, quick=2)
+RUNNER.option("--out", type=Path)
 
 
 class SigEvent(ctypes.Structure):
@@ -137,7 +144,7 @@ def awaited(file: Path) -> str:
     return file.read_text()
 
 
-def profile(words: str, quick: bool) -> str:
+def profile(words: str, seconds: float) -> str:
     from measure import LOADGEN, figures_of
     from support.servers import Program, Server
 
@@ -149,9 +156,9 @@ def profile(words: str, quick: bool) -> str:
             server.start()
             os.kill(server.pid, signal.SIGUSR1)
             before = threads(server.pid)
-            seconds = ["-seconds", "2"] if quick else ["-seconds", "8"]
+            length = ["-seconds", str(seconds)]
             done = subprocess.run(
-                [str(LOADGEN), "-endpoint", server.endpoint, *words.split(), *seconds],
+                [str(LOADGEN), "-endpoint", server.endpoint, *words.split(), *length],
                 capture_output=True,
                 text=True,
                 check=True,
@@ -181,17 +188,12 @@ def table(
         for stage, count in sorted(samples["stages"].items(), key=lambda item: -item[1])
     }
     rows |= {f"thread {name}": s for name, s in sorted(spent.items(), key=lambda i: -i[1]) if s}
-    lines = [
-        f"`loadgen {words}`: {rate:,.0f}/s, {operations:,} operations, {taken:,} samples",
-        "",
-        "| stage | µs CPU per operation | share |",
-        "|---|---|---|",
-    ]
+    stages = Table(("stage", "µs CPU per operation", "share"))
     whole = sum(rows.values()) or 1.0
     for name, seconds in [*rows.items(), ("all", whole)]:
-        each = seconds * 1e6 / operations
-        lines.append(f"| {name} | {each:.1f} | {seconds / whole:.0%} |")
-    lines += ["", "Hottest functions of the loop:", ""]
+        stages.add(name, f"{seconds * 1e6 / operations:.1f}", f"{seconds / whole:.0%}")
+    title = f"`loadgen {words}`: {rate:,.0f}/s, {operations:,} operations, {taken:,} samples"
+    lines = [title, "", str(stages), "", "Hottest functions of the loop:", ""]
     lines += [f"- {count / taken:.1%} `{place}`" for place, count in samples["places"]]
     return "\n".join(lines) + "\n"
 
@@ -200,12 +202,8 @@ def main() -> int:
     if sys.argv[1:2] == ["--child"]:
         child(sys.argv[2:])
         return 0
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("words", nargs="?", default="-load put -clients 200 -connections 20")
-    parser.add_argument("--quick", action="store_true")
-    parser.add_argument("--out", type=Path)
-    options = parser.parse_args()
-    text = profile(options.words, options.quick)
+    options = RUNNER.parse()
+    text = profile(options.words, options.seconds)
     print(text)
     if options.out:
         options.out.write_text(text)

@@ -8,18 +8,17 @@ linearizable readers at each replica. The leader's time per read includes its he
 frozen or dead replica leaves its share of the cores to the others, so the rate of puts can rise.
 """
 
-import argparse
 import sys
 import time
-from collections.abc import Iterator
 
 import clusters
 import corum
 from corum.cluster.process import LocalMember
-from large_store import FOLDER
-from loads import OURS, Load, Scene
+from loads import Load, Scene
 from measure import SETTLE_S, Figures, cpu_s, generate
-from run import programs
+from runner import Runner, scratch, show
+from sections import Table
+from support import servers
 from support.slow_syncs import slow_syncs
 
 PROJECTION = """\
@@ -29,6 +28,10 @@ PROJECTED = (1, 2, 4, 8)
 READERS = 200
 KEYS = "-keys 10000"
 SLOW_MS = 200
+
+RUNNER = Runner(__doc__, rounds=0)
+RUNNER.option("--replicas", type=int, nargs="+", default=[1, 2, 4], quick=[1])
+RUNNER.option("--seconds", type=float, default=5, quick=0.5)
 
 
 class Bench:
@@ -62,12 +65,12 @@ class Bench:
         return self.run(f"-load range -clients {READERS * len(at)} -connections {4 * len(at)}", at)
 
 
-def costs(bench: Bench, counts: list[int]) -> Iterator[str]:
-    yield "| replicas | leader, per put | for each replica | replica, per read | leader, per replica read | share |"  # noqa: E501
-    yield "|---|---|---|---|---|---|"
+def show_costs(bench: Bench, counts: list[int]) -> None:
+    of_reads = ("replica, per read", "leader, per replica read", "share")
+    table = Table(("replicas", "leader, per put", "for each replica", *of_reads))
     bench.puts()  # the first run also grows the files
     alone_us = bench.puts()["cpu_us"]
-    yield f"| 0 | {alone_us:.1f} µs | | | | |"
+    table.add(0, f"{alone_us:.1f} µs", "", "", "", "")
     reads: list[Figures] = []
     each_us = 0.0
     for count in counts:
@@ -78,58 +81,54 @@ def costs(bench: Bench, counts: list[int]) -> Iterator[str]:
         put_us = bench.puts()["cpu_us"]
         each_us = (put_us - alone_us) / count
         figures_us = (put_us, each_us, read["cpu_us"], read["leader_us"])
-        cells = " | ".join(f"{us:.1f} µs" for us in figures_us)
-        yield f"| {count} | {cells} | {read['leader_us'] / read['cpu_us']:.0%} |"
-    yield from projection(alone_us, each_us, reads[0])
+        share = f"{read['leader_us'] / read['cpu_us']:.0%}"
+        table.add(count, *(f"{us:.1f} µs" for us in figures_us), share)
+    show(table)
+    print(f"\n{PROJECTION}")
+    show(projection(alone_us, each_us, reads[0]))
 
 
-def projection(put_us: float, each_us: float, read: Figures) -> Iterator[str]:
+def projection(put_us: float, each_us: float, read: Figures) -> Table:
     """`read` is from the run with the fewest replicas, which is closest to a core for each."""
-    yield from ("", PROJECTION, "")
-    yield "| replicas | reads per second | which take of the leader's core | or puts per second |"
-    yield "|---|---|---|---|"
+    of_reads = ("reads per second", "which take of the leader's core")
+    table = Table(("replicas", *of_reads, "or puts per second"))
     for count in PROJECTED:
         reads = 1e6 / max(read["cpu_us"] / count, read["leader_us"])  # until the leader is full
         puts = 1e6 / (put_us + count * each_us)
         share = reads * read["leader_us"] / 1e6
-        yield f"| {count} | {round(reads, -3):,.0f} | {share:.0%} | {round(puts, -3):,.0f} |"
+        table.add(count, f"{round(reads, -3):,.0f}", f"{share:.0%}", f"{round(puts, -3):,.0f}")
+    return table
 
 
-def faults(bench: Bench) -> Iterator[str]:
-    def row(state: str) -> str:
+def faults(bench: Bench) -> Table:
+    def add(state: str) -> None:
         found = bench.puts()
-        waits = " | ".join(f"{found[name] / 1_000:.1f} ms" for name in ("p50_us", "p99_us"))
-        return f"| {state} | {found['rate']:,.0f} | {waits} | {found['cpu_us']:.1f} µs |"
+        waits = (f"{found[name] / 1_000:.1f} ms" for name in ("p50_us", "p99_us"))
+        table.add(state, f"{found['rate']:,.0f}", *waits, f"{found['cpu_us']:.1f} µs")
 
     cluster, victim = bench.cluster, bench.replicas[0]
-    yield f"| one of {len(bench.replicas)} replicas | puts per second | median | p99 | leader |"
-    yield "|---|---|---|---|---|"
-    yield row("is healthy")
+    title = f"one of {len(bench.replicas)} replicas"
+    table = Table((title, "puts per second", "median", "p99", "leader"))
+    add("is healthy")
     with slow_syncs(victim.pid, SLOW_MS):
-        yield row(f"takes {SLOW_MS} ms per sync")
+        add(f"takes {SLOW_MS} ms per sync")
     cluster.wait_ready()
     cluster.pause(victim.name)
-    yield row("is frozen")
+    add("is frozen")
     cluster.kill(victim.name)
-    yield row("is dead")
+    add("is dead")
+    return table
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--replicas", type=int, nargs="+", default=[1, 2, 4])
-    parser.add_argument("--seconds", type=float, default=5)
-    options = parser.parse_args()
+    options = RUNNER.parse()
     flags = (f"--max-learners={max(options.replicas)}", "--quota-backend-bytes=8589934592")
-    (program,) = programs([OURS])
-    with clusters.fresh(program, Scene("replicas", (), flags, members=3), FOLDER) as cluster:
+    scene = Scene("replicas", (), flags, members=3)
+    with scratch() as folder, clusters.fresh(servers.ours(), scene, folder / "members") as cluster:
         bench = Bench(cluster, options.seconds)
         bench.run("-load fill", [bench.leader])
-        for table in (costs(bench, sorted(options.replicas)), faults(bench)):
-            print()
-            for line in table:
-                print(line, flush=True)
+        show_costs(bench, sorted(options.replicas))
+        show(faults(bench))
 
 
 if __name__ == "__main__":

@@ -1,15 +1,13 @@
-"""Writes the server's figures into docs/benchmarks.md.
+"""The tables of `run.py`.
 
 A ratio is the median of the rounds' own ratios: both programs take turns within a round, so
 anything that slows the machine down for a minute slows both.
 """
 
-import statistics
-from pathlib import Path
-from typing import Any
+from statistics import median
 
-import sections
-from loads import EARLIER, HOME, MINUTES, NEWEST, OLD, OURS, PRODUCTION, SCENES, UNOPTIMISED
+from loads import HOME, NEWEST, OLD, OTHER_BUILDS, OURS, SCENES
+from sections import Table, spread, with_failures
 
 UNITS = {
     "rate": "/s",
@@ -25,113 +23,59 @@ UNITS = {
     "peak_mib": " MiB",
     "cpu_ms": " ms CPU",
 }
-ONE_PORT = "-one-port"
-LOADS = {load.name: load for scene in SCENES for load in scene.loads if load.measured}
-Rounds = dict[str, list[dict[str, float]]]  # program -> figures of each round
-Medians = dict[str, dict[str, dict[str, float]]]  # load -> program -> figure
+LOADS = {load.name: load for scene in SCENES for load in scene.loads}
+Runs = list[dict[str, float]]
+"""The figures of each round. A failed run has none."""
+Results = dict[str, dict[str, Runs]]
+"""By load and by program."""
 
 
-def ratios(by_program: Rounds, figure: str, against: str, of: str = OURS) -> list[float]:
-    """Ours over theirs, round by round; of the medians where the rounds cannot be paired."""
-    mine, theirs = (
+def ratio(by_program: dict[str, Runs], figure: str, of: str = OURS) -> str:
+    """Format ours over etcd's, round by round, or of the medians if the rounds cannot be paired."""
+    mine, newest, old = (
         [run[figure] for run in by_program.get(program, ()) if run.get(figure)]
-        for program in (of, against)
+        for program in (of, NEWEST, OLD)
     )
+    theirs = newest or old
     if not mine or not theirs:
-        return []
+        return ""
     if len(mine) != len(theirs):
-        mine, theirs = [statistics.median(mine)], [statistics.median(theirs)]
-    return [our / their for our, their in zip(mine, theirs, strict=True)]
+        mine, theirs = [median(mine)], [median(theirs)]
+    paired = [our / their for our, their in zip(mine, theirs, strict=True)]
+    return spread(paired, 3 if min(paired) < 0.01 else 2)
 
 
-def medians(results: dict[str, Rounds]) -> Medians:
-    found: Medians = {}
-    for load, by_program in results.items():
-        for program, runs in by_program.items():
-            for figure in {figure for run in runs for figure in run} - {"failed"}:
-                values = [run[figure] for run in runs if figure in run]
-                found.setdefault(load, {}).setdefault(program, {})[figure] = statistics.median(
-                    values
-                )
-    return found
+def shown(runs: Runs, figure: str) -> str:
+    text, unit = "", UNITS.get(figure, "")
+    if values := [run[figure] for run in runs if figure in run]:
+        value = median(values)
+        if figure.endswith("_us") and value >= 10_000:
+            value, unit = value / 1_000, " ms"
+        text = f"{value:,.0f}{unit}" if value >= 100 else f"{value:.3g}{unit}"
+    return with_failures(text, runs.count({}), len(runs))
 
 
-def number(value: float) -> str:
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+def members(results: Results) -> Table:
+    heads = ("load", "etcd", "corum", "ratio", "CPU", "p99", "peak memory")
+    table = Table((*heads, "home", "its ratio", "its CPU"))
+    for name in filter(results.get, LOADS):
+        found, main = results[name], LOADS[name].main
+        table.add(
+            LOADS[name].title,
+            shown(found.get(NEWEST) or found.get(OLD, []), main),
+            shown(found.get(OURS, []), main),
+            *(ratio(found, figure) for figure in (main, "cpu_us", "p99_us", "peak_mib")),
+            shown(found.get(HOME, []), main),
+            *(ratio(found, figure, HOME) for figure in (main, "cpu_us")),
+        )
+    return table
 
 
-def shown(value: float | None, figure: str) -> str:
-    if value is not None and figure.endswith("_us") and value >= 10_000:
-        value, figure = value / 1_000, "ready_ms"
-    return "" if value is None else number(value) + UNITS.get(figure, "")
-
-
-def ratio(by_program: Rounds, figure: str, of: str = OURS) -> str:
-    paired = ratios(by_program, figure, NEWEST, of) or ratios(by_program, figure, OLD, of)
-    return sections.spread(paired, 3 if min(paired) < 0.01 else 2) if paired else ""
-
-
-def ratio_and_cpu(by_program: Rounds, figure: str, of: str = OURS) -> str:
-    return ", ".join(filter(None, (ratio(by_program, one, of) for one in (figure, "cpu_us"))))
-
-
-def table(results: dict[str, Rounds]) -> list[str]:
-    """Return a row for each load that corum has figures for. One port shares the row of two."""
-    found = medians(results)
-    heads = ["load", "etcd", "corum", "ratio", "CPU", "p99", "peak memory"]
-    heads += ["home", "its ratio", "its CPU"]
-    rows = [[*heads, "with one port: ratio, CPU", "last release: ratio, CPU"]]
-    left_out = {scene.name for scene in MINUTES} | {name + ONE_PORT for name in found}
-    for name, load in LOADS.items():
-        by_program = found.get(name, {})
-        if OURS not in by_program or name in left_out:
-            continue
-        ours, theirs = by_program[OURS], by_program.get(NEWEST) or by_program.get(OLD, {})
-        cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
-        cells += [ratio(results[name], one) for one in (load.main, "cpu_us", "p99_us", "peak_mib")]
-        cells.append(shown(by_program.get(HOME, {}).get(load.main), load.main))
-        cells += [ratio(results[name], one, HOME) for one in (load.main, "cpu_us")]
-        cells.append(ratio_and_cpu(results.get(name + ONE_PORT, {}), load.main))
-        cells.append(ratio_and_cpu(results[name], load.main, EARLIER))
-        rows.append([load.title, *cells])
-    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
-    lines = [f"| {' | '.join(row)} |" for row in zip(*columns, strict=True)]
-    return [*lines[:1], "|---" * len(columns) + "|", *lines[1:]]
-
-
-def remarks(results: dict[str, Rounds]) -> list[str]:
-    """Return paragraphs on an unoptimised Python, the runs of a minute, and failed runs."""
-    failed = [
-        f"`{name}` on {'etcd' if program in (NEWEST, OLD) else program}, {count} of {len(runs)}"
-        for name, by_program in results.items()
-        for program, runs in by_program.items()
-        if (count := sum("failed" in run for run in runs))
-    ]
-    passed = [
-        f"`{scene.name}`"
-        for scene, minute in zip(PRODUCTION, MINUTES, strict=True)
-        if any("rate" in run for run in results.get(minute.name, {}).get(OURS, ()))
-    ]
-    unoptimised = [
-        f"`{name}` {cpu}"
-        for name, by_program in results.items()
-        if (cpu := ratio(by_program, "cpu_us", UNOPTIMISED))
-    ]
-    texts = {
-        "CPU on a Python built without `--enable-optimizations`, such as pyenv's": unoptimised,
-        "Ran on corum for a minute without a failed call": passed,
-        "Failed runs": failed,
-    }
-    return [f"\n{text}: {', '.join(names)}." for text, names in texts.items() if names]
-
-
-def write(page: Path, data: dict[str, Any]) -> None:
-    """Renew the server's figures on the page. Those of an earlier release are only printed."""
-    results = {
-        load: {program: runs for program, runs in by_program.items() if program != EARLIER}
-        for load, by_program in data["results"].items()
-    }
-    rounds = "One short round with small data" if data.get("quick") else "Medians"
-    where = "measured on {date}: {cpu}, {memory} memory, Python {python}".format(**data["machine"])
-    about = f"{rounds}, {where}, etcd {data['versions'][NEWEST]}."
-    sections.write(page, "server", [*table(results), "", about, *remarks(results)])
+def other_builds(results: Results) -> Table:
+    table = Table(("load", "build", "its figure", "ratio", "CPU"), names=2)
+    for name, found in results.items():
+        main = LOADS[name].main
+        for build in filter(found.get, OTHER_BUILDS):
+            ratios = (ratio(found, figure, build) for figure in (main, "cpu_us"))
+            table.add(f"`{name}`", build, shown(found[build], main), *ratios)
+    return table

@@ -1,21 +1,17 @@
 """Measure `corum.recipes.Tasks` beside RQ on a Redis that syncs every write.
 
-    make bench-script SCRIPT=task_queues                  writes its table into docs/benchmarks.md
-    make bench-script SCRIPT=task_queues BENCH=--quick    only checks that it works
-
 If they are missing, it installs RQ with pip and Redis with micromamba, both below .build.
 """
 
-import argparse
 import multiprocessing
 import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Generator, Iterable
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
 from multiprocessing.synchronize import Barrier
@@ -23,22 +19,25 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import corum
-import sections
 from corum.recipes import Session, Tasks
-from large_store import FOLDER
-from loads import OURS
-from run import machine, programs
+from measure import go_etcd
+from runner import BUILD, Runner, in_turns, scratch
+from sections import Table, spreads
 from support import servers
 from support.waiting import until
 
-PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
-INSTALLED = FOLDER.with_name("bench-rq")
+INSTALLED = BUILD / "bench-rq"
 RQ = ["rq==3.1.0", "redis==8.2.1", "hiredis==3.5.0"]  # redis-py recommends hiredis for speed
 REDIS = "redis-server=8.8"
-TASKS, SECONDS, POOLS, ROUNDS = 4_000, 5, (1, 16), 3
 CONTENT = os.urandom(1_000)  # RQ compresses contents
 RESULT_TTL_S = 500  # RQ's default
 POLL_S = 0.1
+
+RUNNER = Runner(__doc__, "task queues")
+RUNNER.option("--tasks", type=int, default=4_000, quick=60)
+RUNNER.option("--seconds", type=float, default=5, quick=1, help="for the workers")
+RUNNER.option("--workers", type=int, nargs="+", default=[1, 16], quick=[1, 2])
+RUNNER.option("--redis-server", help="the program", is_free=True)
 
 
 class System(Protocol):
@@ -112,8 +111,14 @@ def redis_server() -> str:
 
 
 @contextmanager
-def redis(binary: str, folder: Path) -> Generator[int]:
-    """Run a Redis that answers a write only after its sync, and yield its port."""
+def on_etcd(program: servers.Program, folder: Path) -> Generator[System]:
+    with servers.running(program, folder) as server:
+        yield CorumTasks(server.endpoint)
+
+
+@contextmanager
+def on_redis(binary: str, worker: str, folder: Path) -> Generator[System]:
+    """Run a Redis that answers a write only after its sync."""
     port = servers.free_port()
     flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder), "--save", ""]
     flags += ["--appendonly", "yes", "--appendfsync", "always"]
@@ -121,7 +126,7 @@ def redis(binary: str, folder: Path) -> Generator[int]:
         try:
             client: Any = __import__("redis").Redis(port=port)
             until(client.ping, tolerating=(Exception,))
-            yield port
+            yield Rq(port, worker)
         finally:
             process.kill()
 
@@ -149,50 +154,34 @@ def measure(system: System, workers: int, count: int, seconds: float) -> tuple[f
             process.join()
 
 
-def systems(redis_binary: str) -> Generator[tuple[str, str, System]]:
-    """Start one server after the other, and yield the names of queue and server with each."""
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
-        for program in programs([OURS, "go-newest"]):
-            name = "corum" if program.name == OURS else f"etcd {program.version()}"
-            with servers.running(program, Path(folder) / program.name) as server:
-                yield "`Tasks`", name, CorumTasks(server.endpoint)
-        shown = subprocess.check_output([redis_binary, "--version"], text=True)
-        name = f"Redis {shown.partition('v=')[2].split()[0]}"
-        for worker in ("SimpleWorker", "Worker"):
-            with redis(redis_binary, Path(tempfile.mkdtemp(dir=folder))) as port:
-                yield f"RQ {version('rq')}, `{worker}`", name, Rq(port, worker)
-
-
-def row(names: tuple[str, str], runs: Iterable[list[float]]) -> str:
-    cells = (*names, *map(sections.spread, zip(*runs, strict=True)))
-    return f"| {' | '.join(cells)} |"
+def systems(binary: str) -> dict[tuple[str, str], Callable[[Path], AbstractContextManager[System]]]:
+    """Return what starts each system in a folder, by the names of its queue and its server."""
+    shown, go = subprocess.check_output([binary, "--version"], text=True), go_etcd()
+    rq, redis = f"RQ {version('rq')}", f"Redis {shown.partition('v=')[2].split()[0]}"
+    return {
+        ("`Tasks`", "corum"): partial(on_etcd, servers.ours()),
+        ("`Tasks`", f"etcd {go.version()}"): partial(on_etcd, go),
+        (f"{rq}, `SimpleWorker`", redis): partial(on_redis, binary, "SimpleWorker"),
+        (f"{rq}, `Worker`", redis): partial(on_redis, binary, "Worker"),
+    }
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--redis-server", help="the program")
-    parser.add_argument("--quick", action="store_true")
-    given = parser.parse_args()
+    given = RUNNER.parse()
     binary = given.redis_server or redis_server()
     provide_rq()
-    count, seconds, pools = (60, 1, (1, 2)) if given.quick else (TASKS, SECONDS, POOLS)
-    rounds: dict[tuple[str, str], list[list[float]]] = {}
-    for _ in range(1 if given.quick else ROUNDS):
-        with closing(systems(binary)) as started:
-            for queue, server, system in started:
-                found = [measure(system, workers, count, seconds) for workers in pools]
-                rates = [found[0][0], *(finished for _, finished in found)]
-                rounds.setdefault((queue, server), []).append(rates)
-                print(row((queue, server), [rates]), flush=True)
-    if given.quick:
-        return
-    heads = "".join(f" finished per second, workers: {workers} |" for workers in pools)
-    lines = [f"| queue | server | submitted per second |{heads}", "|---" * (3 + len(pools)) + "|"]
-    lines += [row(names, runs) for names, runs in rounds.items()]
-    about = "Medians of {rounds} runs in turns, measured on {date}: {cpu}, {memory} memory, "
-    about += "Python {python}."
-    sections.write(PAGE, "task queues", [about.format(rounds=ROUNDS, **machine()), "", *lines])
+    starts = systems(binary)
+
+    def rates(names: tuple[str, str]) -> list[float]:
+        with scratch() as folder, starts[names](folder) as system:
+            found = [measure(system, pool, given.tasks, given.seconds) for pool in given.workers]
+        return [found[0][0], *(finished for _, finished in found)]
+
+    pools = (f"finished per second, workers: {workers}" for workers in given.workers)
+    table = Table(("queue", "server", "submitted per second", *pools), names=2)
+    for names, runs in in_turns(starts, given.rounds, rates).items():
+        table.add(*names, *spreads(runs))
+    RUNNER.report(table)
 
 
 if __name__ == "__main__":

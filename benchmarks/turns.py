@@ -9,11 +9,9 @@ Only the clients are paused, because a paused member would miss its deadlines. A
 heartbeats and commits during the others' turns count, so compare figures within one run only.
 """
 
-import argparse
 import json
 import select
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -23,11 +21,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import geometric_mean, median
 
 import home_loads
 import production_loads
 from loads import IDLE, IN_A_HOME, PRODUCTION, Load, Scene
-from measure import LoadFailed, cpu_s, machine_mib
+from measure import LoadFailed, cpu_s, go_etcd, machine_mib
+from runner import Runner, listed, note, orders, show
+from sections import Table, spread
 from support.servers import Program, ServerFailed
 
 TURN_S = 0.1
@@ -37,6 +38,16 @@ FILL_SETTLE_S = 3.0
 HOMES = "homes:"
 SCENES = {scene.name: scene for scene in (IDLE, *PRODUCTION)}
 Client = subprocess.Popen[bytes]
+
+RUNNER = Runner(__doc__, "at rest")
+RUNNER.option(
+    "sides",
+    nargs="+",
+    metavar="[homes:]BIN",
+    help="a folder of commands: three plain members, or machines of `corum init --backup`",
+)
+RUNNER.option("--loads", type=listed(), default=["kube"], help=f"some of {','.join(SCENES)}")
+RUNNER.option("--seconds", type=float, quick=1, help="of each cluster's load in a round")
 
 
 @dataclass(frozen=True)
@@ -144,23 +155,35 @@ def one_round(sides: list[str], scene: Scene, length_s: float) -> list[Result]:
         return [Result(s * 1e6, c.memory_mib()) for s, c in zip(costs_s, clusters, strict=True)]
 
 
-def compare(sides: list[str], scene: Scene, rounds: int, length_s: float) -> None:
-    """Print a row for each side. The side that starts first changes with each round."""
-    results: list[deque[Result]] = []
-    for number in range(rounds):
-        print(f"{scene.name}: round {number + 1} of {rounds}", file=sys.stderr)
-        order = deque(sides)
-        order.rotate(number)
-        results.append(deque(one_round(list(order), scene, length_s)))
-        results[-1].rotate(-number)
-    for place, side in enumerate(sides):
-        cpu_us = statistics.geometric_mean(row[place].cpu_us for row in results)
-        ratios = [row[place].cpu_us / row[0].cpu_us for row in results]
-        spread = f"{statistics.geometric_mean(ratios):.3f} ({min(ratios):.3f} to {max(ratios):.3f})"
-        memory_mib = statistics.median(row[place].memory_mib for row in results)
-        print(
-            f"| {scene.name} | {side} | {cpu_us:,.0f} | {spread} | {memory_mib:.1f} |", flush=True
-        )
+def compare(sides: list[str], scene: Scene, rounds: int, length_s: float) -> list[list[Result]]:
+    """Return the rounds of each side. Each round has fresh clusters."""
+    results: list[list[Result]] = [[] for _ in sides]
+    for number, places in enumerate(orders(range(len(sides)), rounds), 1):
+        note(f"{scene.name}: round {number} of {rounds}")
+        found = one_round([sides[place] for place in places], scene, length_s)
+        for place, result in zip(places, found, strict=True):
+            results[place].append(result)
+    return results
+
+
+def figures(runs: list[Result], first: list[Result], digits: int) -> tuple[float, str, float]:
+    """Return the µs of CPU, their ratio to the first side's, and the MiB."""
+    ratios = [run.cpu_us / other.cpu_us for run, other in zip(runs, first, strict=True)]
+    return (
+        geometric_mean(run.cpu_us for run in runs),
+        spread(ratios, digits, mean=geometric_mean),
+        median(run.memory_mib for run in runs),
+    )
+
+
+def rest_table(results: list[list[Result]]) -> Table:
+    """Return the page's table, for the three sides of the page's command."""
+    table = Table(("three idle machines", "CPU, ms per second", "over etcd's", "MiB of a machine"))
+    titles = (f"etcd {go_etcd().version()}", "corum", "homes with a backup")
+    for title, runs in zip(titles, results, strict=True):
+        cpu_us, ratio, mib = figures(runs, results[0], 2)
+        table.add(title, f"{cpu_us / 1e3:.1f}", 1 if runs is results[0] else ratio, f"{mib:.0f}")
+    return table
 
 
 def default_length_s(scene: Scene) -> float:
@@ -169,35 +192,28 @@ def default_length_s(scene: Scene) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "sides",
-        nargs="+",
-        metavar="[homes:]BIN",
-        help="a folder of commands: three plain members, or machines of `corum init --backup`",
-    )
-    parser.add_argument("--loads", default="kube", help=f"some of {','.join(SCENES)}")
-    parser.add_argument("--rounds", type=int, default=3, help="each on fresh clusters")
-    parser.add_argument("--seconds", type=float, help="of each cluster's load in a round")
-    given = parser.parse_args()
-    names = given.loads.split(",")
+    given = RUNNER.parse()
     for side in given.sides:
         if not command_of(side).exists():
-            parser.error(f"{command_of(side)} does not exist")
-    for name in names:
+            RUNNER.error(f"{command_of(side)} does not exist")
+    for name in given.loads:
         if name not in SCENES:
-            parser.error(f"unknown load {name}: choose from {', '.join(SCENES)}")
+            RUNNER.error(f"unknown load {name}: choose from {', '.join(SCENES)}")
         if SCENES[name] not in IN_A_HOME and any(s.startswith(HOMES) for s in given.sides):
-            parser.error(f"{name} creates its own users, so it runs on plain members only")
-    print("| load | cluster | CPU, µs | over the first (range) | MiB of a machine |")
-    print("|---|---|---|---|---|")
-    try:
-        for scene in map(SCENES.get, names):
-            compare(given.sides, scene, given.rounds, given.seconds or default_length_s(scene))
-    except (LoadFailed, ServerFailed) as error:
-        sys.exit(str(error))
+            RUNNER.error(f"{name} creates its own users, so it runs on plain members only")
+    for scene in (SCENES[name] for name in given.loads):
+        length_s = given.seconds or default_length_s(scene)
+        try:
+            results = compare(given.sides, scene, given.rounds, length_s)
+        except (LoadFailed, ServerFailed) as error:
+            sys.exit(str(error))
+        table = Table((scene.name, "CPU, µs", "over the first", "MiB of a machine"))
+        for side, runs in zip(given.sides, results, strict=True):
+            cpu_us, ratio, mib = figures(runs, results[0], 3)
+            table.add(side, f"{cpu_us:,.0f}", ratio, f"{mib:.1f}")
+        show(table)
+        if RUNNER.writes_page:
+            RUNNER.report(rest_table(results))
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
     python benchmarks/two_sites.py [PART ...]
 
 The machines are namespaces on this one, beside MinIO, so they share its cores and disk. Needs root.
-All parts take about ten minutes. A median is followed by its range.
+All parts take about ten minutes.
 """
 
 import argparse
@@ -11,7 +11,6 @@ import itertools
 import os
 import random
 import shutil
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -19,16 +18,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 import measure
 import production_loads
-import sections
 from corum import Client
 from corum.client.errors import ClientError
 from home_loads import SETTLE_S
 from loads import Load
+from runner import Runner, in_turns, scratch
+from sections import Table, spread
 from support.minio import Request
-from support.servers import REPOSITORY
 from support.two_sites import BUCKET, PAIR, STORE, TwoSites, other, two_sites
 from support.waiting import beside, until
 
@@ -46,10 +46,12 @@ LOADS = (
     Load("kube", "60 callers", "-load kube -for 3s"),
     Load("kube-lone", "one caller", "-load kube -workers 1 -for 3s"),
 )
+PARTS = ("failover", "bucket", "alone", "rest", "cpu", "outage", "tiebreaker")
 
-
-def report(what: str, runs: Sequence[float], digits: int = 2) -> None:
-    print(f"  {what}: {sections.spread(runs, digits)}", flush=True)
+RUNNER = Runner(__doc__, "two sites")
+RUNNER.option("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all", is_free=True)
+RUNNER.option("--puts", type=int, default=2_000, quick=8, help="of the outage; each is a record")
+RUNNER.option("--megabytes", type=int, default=100, quick=1, help="of the outage")
 
 
 def await_write(client: Client) -> None:
@@ -93,6 +95,16 @@ def report_requests(what: str, requests: Counter[Request], seconds: float) -> No
 class Parts:
     def __init__(self, sites: TwoSites, options: argparse.Namespace) -> None:
         self._sites, self._options, self._rounds = sites, options, range(options.rounds)
+        self._events = Table(("event", "seconds"))
+        self._alone = Table(("with one machine down", "ms of a single call"))
+        self._cpu = Table(("CPU of all machines", *COMPARED, "ratio"))
+        self.tables = (self._events, self._alone, self._cpu)
+
+    def _add_cpu(self, title: str, runs: dict[str, list[measure.Figures]], unit: str) -> None:
+        per_unit = {"µs": 1, "ms": 1e3}[unit]
+        pair, three = ([run["cpu_us"] / per_unit for run in runs[side]] for side in COMPARED)
+        cells = (spread(side, 0, f" {unit}") for side in (pair, three))
+        self._cpu.add(title, *cells, f"{median(pair) / median(three):.2f}")
 
     def _run_only(self, *clusters: Sequence[str]) -> None:
         """Switch all other machines off, and start these. A cluster is set up at its first use."""
@@ -128,7 +140,7 @@ class Parts:
                 lost = sites.leader() if role == "leader" else other(sites.leader())
                 with sites.client(other(lost)) as client:
                     runs.append(longest_pause_s(client, partial(sites.power_off, lost)))
-            report(f"seconds without a write when the {role} loses power", runs)
+            self._events.add(f"no write after the {role} loses power", spread(runs, 2))
 
     def bucket(self) -> None:
         sites, runs = self._sites, []
@@ -143,7 +155,8 @@ class Parts:
                 runs.append(longest_pause_s(client, lose_bucket))
                 for name in PAIR:
                     sites.mend(name, BUCKET)
-        report(f"seconds without a write, of one each {PROBE_PERIOD_S} s", runs, 3)
+        gap = f"longest gap between writes, sent every {PROBE_PERIOD_S} s"
+        self._events.add(f"{gap}, when the bucket is lost", spread(runs, 3))
 
     def alone(self) -> None:
         sites = self._sites
@@ -161,45 +174,47 @@ class Parts:
                     calls_s.append(duration_s(call))
                 report_requests(what, sites.bucket.requests() - before, sum(calls_s))
                 if what != "idle":
-                    report(f"ms, {what}", [1e3 * call_s for call_s in calls_s], 0)
+                    self._alone.add(what, spread(1e3 * call_s for call_s in calls_s))
 
     def _pids(self, names: Sequence[str]) -> dict[str, int]:
         return {self._sites.url(name): self._sites.member_pid(name) for name in names}
 
     def rest(self) -> None:
         """Both clusters are idle side by side. A round is one period of their chores."""
-        sites, seconds = self._sites, production_loads.IDLE_S * len(self._rounds)
+        sites, quick = self._sites, self._options.quick
         self._run_only(THREE, PAIR)
         time.sleep(SETTLE_S)
         before, idle = sites.bucket.requests(), Load("idle", "idle", kind="idle")
+        began_s = time.monotonic()
         runs: dict[str, list[measure.Figures]] = {title: [] for title in COMPARED}
         for _ in self._rounds:
             running = [
-                beside(production_loads.measure_members, self._pids(names), Path(), idle, False)
+                beside(production_loads.measure_members, self._pids(names), Path(), idle, quick)
                 for names in COMPARED.values()
             ]
             for title, future in zip(COMPARED, running, strict=True):
                 runs[title].append(future.result())
+        report_requests("at rest", sites.bucket.requests() - before, time.monotonic() - began_s)
         for title, figures in runs.items():
-            report(f"{title}, ms of CPU a second", [run["cpu_us"] / 1e3 for run in figures], 1)
-            report(f"{title}, MiB on a machine", [run["rss_mib"] for run in figures], 0)
-        report_requests("at rest", sites.bucket.requests() - before, seconds)
+            print(f"  {title}, MiB on a machine: {spread(run['rss_mib'] for run in figures)}")
+        self._add_cpu("per second when idle, over two minutes", runs, "ms")
 
     def cpu(self) -> None:
         """The clusters take turns. All processes of their machines count."""
         self._run_only(THREE, PAIR)
         logins = {names: self._login(names[0]) for names in COMPARED.values()}
+
+        def run(title: str, load: Load) -> measure.Figures:
+            names = COMPARED[title]
+            self._sites.make_leader(names[0], names)
+            return production_loads.measure_members(self._pids(names), logins[names], load, False)
+
         for load in LOADS:
-            runs: dict[str, list[measure.Figures]] = {title: [] for title in COMPARED}
-            for _, (title, names) in itertools.product(self._rounds, COMPARED.items()):
-                self._sites.make_leader(names[0], names)
-                pids = self._pids(names)
-                runs[title].append(
-                    production_loads.measure_members(pids, logins[names], load, False)
-                )
+            runs = in_turns(COMPARED, self._options.rounds, partial(run, load=load))
             for title, figures in runs.items():
-                for key, unit in (("cpu_us", "µs of CPU an update"), ("rate", "updates a second")):
-                    report(f"{load.title}, {title}, {unit}", [run[key] for run in figures], 0)
+                rates = spread(one["rate"] for one in figures)
+                print(f"  {load.title}, {title}, updates a second: {rates}")
+            self._add_cpu(f"per update, {load.title}", runs, "µs")
 
     def _login(self, name: str) -> Path:
         files = self._sites.admit(f"load-{name}", "--admin", by=name)
@@ -215,7 +230,8 @@ class Parts:
                 time.sleep(random.uniform(CALM_S, 2 * CALM_S))
                 sites.make_leader(far, WITH_TIEBREAKER)
                 runs.append(duration_s(sites.leader, near))
-        report("seconds until a near machine leads again", runs)
+        tiebreaker = f"a tiebreaker that is {TIEBREAKER_ROUND_TRIP_S * 1e3:.0f} ms away"
+        self._events.add(f"{tiebreaker} hands the leadership back", spread(runs, 2))
 
     def outage(self) -> None:
         """Fill the journal without the relay's delay. Then the other machine returns alone."""
@@ -248,26 +264,16 @@ class Parts:
         print(f"  {when}: {journal}; the agent of {name} takes {memory}", flush=True)
 
 
-PARTS = ("failover", "bucket", "alone", "rest", "cpu", "outage", "tiebreaker")
-
-
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--puts", type=int, default=2_000, help="of the outage; each is a record")
-    parser.add_argument("--megabytes", type=int, default=100, help="of the outage")
-    options = parser.parse_args()
+    options = RUNNER.parse()
     if not set(options.parts) <= set(PARTS):
-        parser.error(f"the parts are {', '.join(PARTS)}")
-    with (
-        tempfile.TemporaryDirectory(dir=REPOSITORY / ".build") as name,
-        two_sites(Path(name)) as sites,
-    ):
+        RUNNER.error(f"the parts are {', '.join(PARTS)}")
+    with scratch() as folder, two_sites(folder) as sites:
         parts = Parts(sites, options)
         for part in options.parts or PARTS:
             print(part, flush=True)
             getattr(parts, part)()
+    RUNNER.report(*parts.tables)
 
 
 if __name__ == "__main__":

@@ -1,15 +1,12 @@
 """Fill volumes of several sizes until a write is refused, then make room without more space.
 
-    make bench-script SCRIPT=volumes BENCH=--page    writes its table into docs/benchmarks.md
     make bench-script SCRIPT=volumes BENCH="--programs corum --mib 256 --loads small"
 
-A lone member has its database and its log on one tmpfs. `make releases` builds 0.6.0. Results are
-kept in .build/volumes, so a partial run renews only its own cells. The exit status is 1 if corum
-does not get back to work, or on 1 GiB takes less than 85 % of what 0.6.0 takes.
+A lone member has its database and its log on one tmpfs. `make releases` builds 0.6.0. The members'
+logs are kept in .build/volumes. The exit status is 1 if corum does not get back to work, or on
+1 GiB takes less than 85 % of what 0.6.0 takes, in this run or else on the page.
 """
 
-import argparse
-import json
 import resource
 import shutil
 import sys
@@ -26,7 +23,7 @@ from typing import NamedTuple
 import sections
 from corum.common.values import GIB, MIB
 from corum.pb import rpc
-from run import machine
+from runner import BUILD, Runner, note
 from support import servers
 from support.build import delete, get, put
 from support.rpc import Client, Refused
@@ -34,9 +31,9 @@ from support.servers import REPOSITORY, Program, Server
 from support.small_disk import SmallDisk
 from support.waiting import beside
 
-PAGE = REPOSITORY / "docs/benchmarks.md"
-RESULTS = REPOSITORY / ".build/volumes"
+LOGS = BUILD / "volumes"
 GO, OLD, OURS = "Go", "0.6.0", "corum"
+PROGRAMS = {GO: "Go etcd", OLD: "corum 0.6.0", OURS: "corum"}
 COMMANDS = {GO: ".build/bin/etcd", OLD: ".build/releases/8e83dbb/.venv/bin/etcd"}
 VOLUMES_MIB = (128, 256, 1024, 2048)
 SHARE_MIN = 0.85
@@ -68,6 +65,13 @@ LOADS = {
     "hot": Load("one hot key", 1, 500_000, is_hot=True),
     "leased": Load("leased keys", 1_000, 100, is_leased=True),
 }
+
+RUNNER = Runner(__doc__, "volumes", rounds=0)
+RUNNER.option(
+    "--programs", nargs="+", choices=PROGRAMS, default=list(PROGRAMS), quick=[OURS], is_free=True
+)
+RUNNER.option("--mib", nargs="+", type=int, default=VOLUMES_MIB, quick=[128], is_free=True)
+RUNNER.option("--loads", nargs="+", choices=LOADS, default=list(LOADS), quick=["hot"], is_free=True)
 
 
 class Result(NamedTuple):
@@ -174,8 +178,12 @@ class Trial:
         return STUCK
 
 
-def measure(name: str, mib: int, load: str) -> None:
-    """Run one cell of the table, and keep its result and the member's log."""
+def bytes_max(mib: int) -> int:
+    return mib * MIB * 5 // 4
+
+
+def measure(name: str, mib: int, load: str) -> Result:
+    """Run one cell of the table, and keep the member's log."""
     program = servers.ours() if name == OURS else Program(name, (str(REPOSITORY / COMMANDS[name]),))
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -186,52 +194,59 @@ def measure(name: str, mib: int, load: str) -> None:
         member = Server(program, Path(folder), flags, wrapper=disk.wrapper())
         try:
             with Client(member.start(CALL_S).endpoint, wait_for_ready=False) as client:
-                result = Trial(member, client, LOADS[load], disk.folder).run(mib * MIB * 5 // 4)
+                result = Trial(member, client, LOADS[load], disk.folder).run(bytes_max(mib))
         finally:
             member.kill()
-        path_of(name, mib, load).write_text(json.dumps(result))
-        path_of(name, mib, load).with_suffix(".log").write_text(member.log())
-    print(f"{name}, {mib} MiB, {LOADS[load].title}: {result}", flush=True)
+        (LOGS / f"{name}-{mib}-{load}.log").write_text(member.log())
+    note(f"{name}, {mib} MiB, {LOADS[load].title}: {result}")
+    return result
 
 
-def path_of(name: str, mib: int, load: str) -> Path:
-    return RESULTS / f"{name}-{mib}-{load}.json"
+Results = dict[tuple[str, int, str], Result]
+"""By program, MiB and load."""
 
 
-def kept(name: str, mib: int, load: str) -> Result | None:
-    path = path_of(name, mib, load)
-    return Result(*json.loads(path.read_text())) if path.exists() else None
+def table(results: Results) -> sections.Table:
+    made = sections.Table(("load", "volume, MiB", *PROGRAMS.values()), names=2)
+    for load, mib in product(LOADS, sorted({*VOLUMES_MIB, *(mib for _, mib, _ in results)})):
+        made.add(LOADS[load].title, mib, *(results.get((name, mib, load)) for name in PROGRAMS))
+    return made
 
 
-def falls_short(mib: int, load: str) -> bool:
-    old, ours = kept(OLD, mib, load), kept(OURS, mib, load)
-    if old and ours and mib * MIB == GIB and ours.taken_bytes < SHARE_MIN * old.taken_bytes:
+def old_bytes(results: Results, mib: int, load: str) -> int:
+    """Return what 0.6.0 has taken, in this run or else on the page, or 0 if neither knows."""
+    if old := results.get((OLD, mib, load)):
+        return old.taken_bytes
+    (shown,) = sections.read(sections.PAGE, RUNNER.section)
+    for row in shown.rows:
+        if list(row[:2]) == [LOADS[load].title, str(mib)]:
+            taken = str(row[shown.heads.index(PROGRAMS[OLD])]).partition(",")[0]
+            if taken == ENDLESS:
+                return bytes_max(mib)
+            return int(taken) * MIB if taken.isdigit() else 0
+    return 0
+
+
+def falls_short(results: Results, mib: int, load: str) -> bool:
+    if (ours := results.get((OURS, mib, load))) is None:
+        return False
+    if mib * MIB == GIB and ours.taken_bytes < SHARE_MIN * old_bytes(results, mib, load):
         return True
-    return ours is not None and ours.end == STUCK
+    return ours.end == STUCK
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    names = (GO, OLD, OURS)
-    parser.add_argument("--programs", nargs="*", choices=names, default=names)
-    parser.add_argument("--mib", nargs="+", type=int, default=VOLUMES_MIB)
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
-    parser.add_argument("--page", action="store_true", help="write the table into the manual")
-    given = parser.parse_args()
+    given, results = RUNNER.parse(), Results()
+    for name in given.programs:
+        if name in COMMANDS and not (REPOSITORY / COMMANDS[name]).exists():
+            RUNNER.error(f"{COMMANDS[name]} is missing: `make go-programs releases` builds it")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    RESULTS.mkdir(parents=True, exist_ok=True)
+    LOGS.mkdir(parents=True, exist_ok=True)
     for mib, load, name in product(given.mib, given.loads, given.programs):
-        measure(name, mib, load)
-    lines = ["| load | volume, MiB | Go etcd | corum 0.6.0 | corum |", "|---|---|---|---|---|"]
-    for load, mib in product(LOADS, VOLUMES_MIB):
-        results = [kept(name, mib, load) for name in names]
-        if any(results):
-            cells = [str(result or "not run") for result in results]
-            lines.append(f"| {LOADS[load].title} | {mib} | {' | '.join(cells)} |")
-    print("\n".join(lines))
-    if given.page:
-        sections.write(PAGE, "volumes", [f"Measured on {machine()['date']}.", "", *lines])
-    return any(falls_short(mib, load) for mib, load in product(given.mib, given.loads))
+        results[name, mib, load] = measure(name, mib, load)
+        RUNNER.publish(table(results))  # an interrupted run keeps its cells
+    RUNNER.report(table(results))
+    return any(falls_short(results, mib, load) for mib, load in product(given.mib, given.loads))
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Sequence
@@ -16,6 +17,8 @@ YARDSTICK = "de1b92e"
 FILE, GROWTH = "MiB of file", "% of growth in the second half"
 WRITTEN, UNFINISHED = "bytes written per key", "% of compactions unfinished"
 MARGINS = {FILE: (1.5, 0), GROWTH: (1, 50), WRITTEN: (3, 0), UNFINISHED: (1, 20)}
+KEYS = "keys"
+MARGINS[KEYS] = (math.inf, 0)  # more keys are no loss
 REPORTS = ("half_time", "compactions", "keys")
 
 
@@ -41,7 +44,7 @@ class Upkeep:
             ended = min(one.log().count("finished scheduled compaction") for one in self._members)
             self.measures[UNFINISHED] = 100 * (count - 1 - ended) // max(count, 1)  # one may run
         else:
-            print(f"  {count} keys", flush=True)
+            self.measures[KEYS] = count
             self.measures[WRITTEN] = max(map(_written_bytes, self._members)) // count
             self.measures[FILE] = self._peak_bytes >> 20
             self.measures[GROWTH] = 100 * self._peak_bytes // self._half_time_bytes - 100
