@@ -12,6 +12,7 @@
 # All files are in $STATE (default: ./machines). $STATE/shared is /shared on every machine.
 set -eu
 self=$(realpath "$0")
+network=${self%/*/*}/support/network.sh
 export STATE=$(realpath -m "${STATE:-machines}")
 group=$(findmnt -n -t cgroup2 -o TARGET | head -1)$(sed -n 's/^0:://p' /proc/self/cgroup)/corum-machines-$(cksum <<< "$STATE" | cut -d' ' -f1)
 within_a_minute() { for _ in $(seq 600); do "$@" && return; sleep 0.1; done; echo "never true: $*"; return 1; }
@@ -43,11 +44,7 @@ base() {
 }
 
 up() {
-    if [ ! -e "$STATE/net.pid" ]; then
-        setsid unshare --net sh -c 'ip link set lo up; ip link add br0 address 02:00:00:00:00:fe type bridge; ip address add 10.0.0.254/24 dev br0
-            ip link set br0 up; echo $$ > "$STATE/net.pid"; exec sleep infinity' < /dev/null > /dev/null 2>&1 &
-        within_a_minute [ -s "$STATE/net.pid" ]
-    fi
+    [ -e "$STATE/net.pid" ] || "$network" start "$STATE/net.pid"
     for n; do
         mkdir -p "$STATE/m$n"/{disk,work,root} "$group/m$n"
         GROUP=$group/m$n setsid "$self" power "$n" < /dev/null >> "$STATE/m$n/log" 2>&1 &
@@ -58,15 +55,13 @@ up() {
 power() { # A reboot ends pid 1 with SIGHUP.
     echo $$ > "$GROUP/cgroup.procs"
     for _ in $(seq 100); do
-        net ip link delete "v$1" 2> /dev/null || true
+        net "$network" unplug "$1" 2> /dev/null || true
         unshare --net "$self" wire "$1" || [ $? = 129 ] || break
     done
 }
 
 wire() {
-    ip link add eth0 address "02:00:00:00:00:0$1" type veth peer name "v$1" netns "$(cat "$STATE/net.pid")"
-    net ip link set "v$1" master br0 up
-    ip link set lo up; ip address add "10.0.0.$1/24" dev eth0; ip link set eth0 up
+    net "$network" plug "$1" /proc/$$/ns/net
     mkdir "$GROUP/$$"
     exec unshare --mount --uts --ipc --pid --fork sh -c 'echo 0 > "$0/cgroup.procs"; exec unshare --cgroup "$@"' "$GROUP/$$" "$self" boot "$1"
 }
@@ -95,7 +90,7 @@ end_group() {
     within_a_minute grep -q 'populated 0' "$1/cgroup.events"
     find "$1" -depth -type d -exec rmdir {} +
 }
-power_off() { for n; do net ip link delete "v$n" 2> /dev/null || true; done; for n; do end_group "$group/m$n"; done; }
+power_off() { for n; do net "$network" unplug "$n" 2> /dev/null || true; done; for n; do end_group "$group/m$n"; done; }
 wipe() { power_off "$@"; for n; do rm -rf "$STATE/m$n"; done; }
 down() { end_group "$group"; [ ! -e "$STATE/net.pid" ] || { kill "$(cat "$STATE/net.pid")"; rm "$STATE/net.pid"; }; }
 
