@@ -27,11 +27,30 @@ STORIES = {
 }
 
 
+def enlargements(simulation: SpaceSimulation) -> list[str]:
+    return [name for name in simulation.world.counts if name.startswith("disks enlarged")]
+
+
 @pytest.mark.parametrize("name", STORIES)
 def test_a_full_disk_never_ends_a_cluster(name: str) -> None:
     simulation = SpaceSimulation(1, story=STORIES[name])
     simulation.run()
     assert simulation.world.counts["alarms"]
+    assert not enlargements(simulation)
+
+
+@pytest.mark.parametrize(
+    ("holds_log", "reason"), [(False, "a commit that keeps failing"), (True, "the log")]
+)
+def test_leases_that_end_behind_a_blocked_commit_need_a_larger_disk(
+    holds_log: bool, reason: str
+) -> None:
+    """This is a known limit. With that disk, the cluster keeps all its promises."""
+    habits = Habits(open_leases=8)
+    story = Story(("leased long",), (4 * MIB,), holds_log, habits=habits, other_share=0.9)
+    simulation = SpaceSimulation(1, story=story)
+    simulation.run()
+    assert enlargements(simulation) == [f"disks enlarged for {reason}"]
 
 
 def test_the_promises_about_space_hold_for_any_seed(long: bool) -> None:

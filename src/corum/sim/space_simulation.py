@@ -18,10 +18,12 @@ from corum.pb import rpc
 from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.core.ports import NodeConfig
 from corum.server.space.sizes import REAL
-from corum.sim.checkers.space import SpacePromises
+from corum.sim.checkers.space import LOOK_NS, SpacePromises
 from corum.sim.environment.cluster import Cluster, Conditions
+from corum.sim.environment.machines import Machine
+from corum.sim.environment.volume import Volume
 from corum.sim.environment.world import Violation, World
-from corum.sim.workloads.filling import LONG_TTL_S, TTL_S, Filling, Habits, Keys
+from corum.sim.workloads.filling import LONG_TTL_S, REQUEST_BYTES, TTL_S, Filling, Habits, Keys
 from corum.sim.workloads.sessions import Process, Steps, spawn
 from corum.wal.segments import SEGMENT_BYTES
 
@@ -30,6 +32,8 @@ SEGMENT: Final = SEGMENT_BYTES // SCALE
 SHARED_BYTES_MIN: Final = SEGMENT + 5 * MIB // 4
 """With less, a store that ignores the log's claim has no space for its reserve. The manual gives
 that limit for volumes below 256 MiB."""
+SWITCH_BYTES: Final = 2 * SEGMENT + REQUEST_BYTES
+"""The log's size while it begins a segment. The last write passes the end of the old one."""
 PHASE_NS: Final = 600 * NS_PER_S
 RECOVERY_NS: Final = 10 * NS_PER_S
 """The time in which an expiry or the end of the alarm takes effect, on quick disks."""
@@ -37,6 +41,9 @@ SLOW_COMMITS: Final = 100
 """A slow disk adds the time of this many commits."""
 OTHER_FILES_NS: Final = 20 * NS_PER_S
 """Another program can stop the cluster, so its files are removed after this time at the latest."""
+STUCK_NS: Final = 2_400 * NS_PER_MS
+"""Enough to repeat a stuck commit on a slow disk, and to try the next one."""
+MANY_KEYS: Final = 128
 LOCKS: Final = (b"held/revoked", b"held/deleted", b"held/without a lease")
 PLAIN_HABITS: Final = Habits()
 
@@ -240,22 +247,38 @@ class SpaceSimulation:
     def _take_free_space(self, share: float) -> None:
         """Let another program have this share of the free space."""
         for machine in self.cluster.machines:
-            volume = machine.disk.volume
-            assert volume is not None
+            volume = _volume(machine)
             volume.other_bytes = int(share * machine.disk.free_bytes())
             self.world.trace(f"{machine}: other files take {volume.other_bytes // KIB} KiB")
 
     def _remove_other_files(self) -> None:
-        """Leases that expire behind a stuck commit all end in the next one, which the reserve does
-        not cover. The manual gives that limit, and the operator then enlarges the disk."""
-        expires = self.story.habits.leases_expire and self._clients.granted_ns > 0
         for machine in self.cluster.up:
-            volume, node = machine.disk.volume, machine.node
-            assert volume is not None
-            if expires and volume.other_bytes and node.commits.is_full:
-                self.world.counts["disks enlarged"] += 1
-                volume.size_bytes += machine.backend.size
+            if _volume(machine).other_bytes and machine.node.commits.is_full:
+                spawn(self._follow_stuck_commit(machine))
         self._take_free_space(0)
+
+    def _follow_stuck_commit(self, machine: Machine) -> Process:
+        """A known limit: the leased keys that end behind a stuck commit are all in the next one.
+
+        The operator enlarges the disk if that one fails even without the other files, or has taken
+        the space of the log's next segment.
+        """
+        volume, was_piled_up = _volume(machine), False
+        for _ in range(STUCK_NS // LOOK_NS):
+            was_piled_up = was_piled_up or _is_piled_up(machine)
+            yield self._clients.sleep(LOOK_NS)
+        is_log_short = volume.size_bytes - volume.database_bytes() < SWITCH_BYTES
+        if was_piled_up and _is_piled_up(machine):
+            self._enlarge(machine, "a commit that keeps failing")
+        elif was_piled_up and volume.holds_log and is_log_short:
+            self._enlarge(machine, "the log")
+
+    def _enlarge(self, machine: Machine, reason: str) -> None:
+        volume = _volume(machine)
+        volume.size_bytes += volume.database_bytes()
+        self._promises.excuse()
+        self.world.counts[f"disks enlarged for {reason}"] += 1
+        self.world.trace(f"{machine}: the disk is enlarged for {reason}")
 
     def _await_expiries(self) -> None:
         """Leases expire on time. A new leader gives them their whole TTL again."""
@@ -278,3 +301,17 @@ class SpaceSimulation:
         if leader is None or leader.node.state.is_catching_up:
             return False
         return not leader.node.stores.alarms.no_space
+
+
+def _volume(machine: Machine) -> Volume:
+    assert machine.disk.volume is not None
+    return machine.disk.volume
+
+
+def _is_piled_up(machine: Machine) -> bool:
+    """Whether the last commit has failed, and the end of many leased keys is not committed."""
+    if not (machine.is_up and machine.node.commits.is_full):
+        return False
+    committed = machine.backend.index_sizes
+    deleted = machine.node.stores.kv.reads.dead - committed.dead_keys
+    return min(deleted, committed.leased_keys) > MANY_KEYS

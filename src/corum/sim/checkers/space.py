@@ -42,10 +42,14 @@ class SpacePromises:
     def _look(self) -> None:
         cluster = self._cluster
         if any(each.disk.volume and each.disk.volume.other_bytes for each in cluster.machines):
-            self._excused_until_ns = self._world.now_ns + RETRY_NS
+            self.excuse()
         for each in cluster.up:
             pending_bytes = each.backend.uncommitted_bytes()
             self._peak_bytes = max(self._peak_bytes, each.backend.size_in_use + pending_bytes)
+
+    def excuse(self) -> None:
+        """Promise nothing until the members can have noticed that their disks have changed."""
+        self._excused_until_ns = self._world.now_ns + RETRY_NS
 
     @property
     def _is_excused(self) -> bool:
