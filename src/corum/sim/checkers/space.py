@@ -14,6 +14,8 @@ LOOK_NS: Final = 200 * NS_PER_MS
 """A write that has failed is repeated after a second, so no failure is missed."""
 RETRY_NS: Final = 3 * NS_PER_S
 """The time in which a member notices that another program has freed space."""
+ALARM_END_NS: Final = 5 * NS_PER_S
+"""The time from the purge of a segment to the end of an alarm: a round of reports, and a pause."""
 FIXED_BYTES: Final = MIB
 """A store clearly fits if its disk has this, the log, and twice the store's pages."""
 
@@ -27,6 +29,8 @@ class SpacePromises:
         self._excused_until_ns = 0
         self._peak_bytes = 0
         """The most that the store has taken since `expect_space`."""
+        self._logs: dict[Machine, tuple[int, int]] = {}
+        """The size of each log, and when it was last so large. It falls after `ALARM_END_NS`."""
 
     def watch(self) -> Process:
         """No majority fills up through the cluster's own writes."""
@@ -40,7 +44,11 @@ class SpacePromises:
                 raise Violation(f"the cluster has filled the disks of {full}: {self.describe()}")
 
     def _look(self) -> None:
-        cluster = self._cluster
+        cluster, now_ns = self._cluster, self._world.now_ns
+        for each in cluster.machines:
+            log_bytes, seen_ns = self._logs.get(each, (0, 0))
+            if each.disk.log_bytes() >= log_bytes or now_ns > seen_ns + ALARM_END_NS:
+                self._logs[each] = each.disk.log_bytes(), now_ns
         if any(each.disk.volume and each.disk.volume.other_bytes for each in cluster.machines):
             self.excuse()
         for each in cluster.up:
@@ -72,8 +80,10 @@ class SpacePromises:
     def _clearly_fits(self, machine: Machine) -> bool:
         volume = machine.disk.volume
         assert volume is not None
-        log_bytes = machine.disk.log_bytes() + volume.segment_bytes if volume.holds_log else 0
-        needed = FIXED_BYTES + log_bytes + 2 * self._peak_bytes
+        log_bytes, _ = self._logs[machine]
+        needed = FIXED_BYTES + 2 * self._peak_bytes
+        if volume.holds_log:
+            needed += log_bytes + volume.segment_bytes
         return machine.is_up and needed <= volume.size_bytes
 
     def describe(self) -> str:
