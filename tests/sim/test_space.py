@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corum.common.values import MIB
+from corum.common.values import KIB, MIB
 from corum.sim.space_simulation import SpaceSimulation, Story
 from corum.sim.workloads.filling import Habits
 from support.systems import needs_posix
@@ -17,6 +17,9 @@ STORIES = {
         ("leased in order",), (5 * MIB // 2,), habits=Habits(open_leases=64)
     ),
     "slow_followers": Story(("long",), (30 * MIB, 4 * MIB, 4 * MIB), commit_ms=(0, 900, 900)),
+    "slow_followers_hold_an_old_segment": Story(
+        ("large",), (27_000 * KIB, 3_000 * KIB, 3_000 * KIB), True, (0, 900, 900), writers=3
+    ),
     "other_file_takes_the_claim": Story(
         ("long",), (9 * MIB // 2,), holds_log=True, other_share=0.4
     ),

@@ -105,6 +105,19 @@ def test_large_entries_trigger_an_earlier_snapshot() -> None:
     assert storage.snapshot().index > 150
 
 
+def test_large_entries_that_arrive_during_a_slow_snapshot_trigger_the_next(
+    log: RecordingLog,
+) -> None:
+    """On a full disk no more may follow, and only a snapshot frees the log's old segment."""
+    lone = Lone(log=log, thresholds=Thresholds(log_bytes_max=20_000))
+    log.hold = True
+    for _ in range(50):
+        lone.propose(op.PUT, rpc.PutRequest(key=b"k", value=b"v" * 1_000))
+    log.held.pop()()
+    lone.propose(op.PUT, rpc.PutRequest(key=b"k"))
+    assert len(log.saved) == 2
+
+
 def test_a_snapshot_writes_the_backend_then_its_file_then_the_log_record(
     lone: Lone, log: RecordingLog
 ) -> None:

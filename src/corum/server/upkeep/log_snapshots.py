@@ -85,9 +85,14 @@ class Snapshotting:
         """
         paid = (len(newest.data) - FREE_BYTES) // BYTES_PER_ENTRY
         next_index = newest.index + max(self._config.snapshot_count, paid) + 1
-        return next_index, appended_bytes + max(
-            self._config.thresholds.log_bytes_max, len(newest.data)
-        )
+        bytes_max = max(self._config.thresholds.log_bytes_max, len(newest.data))
+        # A slow member may have appended that much already. If its disk is full, no more follows,
+        # and only the next snapshot frees the log's old segment.
+        last = self._storage.last_index()
+        within = len(self._storage.entries(newest.index + 1, last + 1, bytes_max))
+        if newest.index + within < last:
+            next_index = min(next_index, newest.index + within + 1)
+        return next_index, appended_bytes + bytes_max
 
     @property
     def _is_due(self) -> bool:
