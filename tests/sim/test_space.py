@@ -20,9 +20,7 @@ STORIES = {
     "slow_followers_hold_an_old_segment": Story(
         ("large",), (27_000 * KIB, 3_000 * KIB, 3_000 * KIB), True, (0, 900, 900), writers=3
     ),
-    "other_file_takes_the_claim": Story(
-        ("long",), (9 * MIB // 2,), holds_log=True, other_share=0.4
-    ),
+    "other_file_takes_the_claim": Story(("long",), (5_400 * KIB,), holds_log=True, other_share=0.4),
     "deletions_after_a_full_log": Story(
         ("long",), (4 * MIB,), holds_log=True, other_share=0.4, deletes_singly=True
     ),
