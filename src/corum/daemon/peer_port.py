@@ -159,7 +159,7 @@ class _Requests:
     def position(self) -> object:
         return self._skipped.position(self._state.backend_position[0])
 
-    def spare_bytes(self, size_header: str) -> int:
+    def spare_bytes(self, size_header: str) -> int | None:
         return self._node.disk_poll.answer(size_header)
 
     def health(self, applied: int) -> str:

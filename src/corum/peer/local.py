@@ -100,7 +100,7 @@ class ClusterRequests(Protocol):
         """Stop for a successor, unless there is a leader or the log does not end at `index`."""
         ...
 
-    def spare_bytes(self, size_header: str) -> int:
+    def spare_bytes(self, size_header: str) -> int | None:
         """Return what this member's disk can still take; see `DiskPoll`."""
         ...
 

@@ -16,6 +16,7 @@ from corum.server.space.sizes import PAGE_BYTES
 from corum.server.upkeep.disk_poll import SPARE_PATH
 from server.nodes import Nodes
 from support.build import put
+from support.lone_member import Member
 
 SHORT, AMPLE, GO, DOWN = (200, b"-1"), (200, b"%d" % GIB), (404, b"404 page not found"), (0, b"")
 
@@ -123,6 +124,23 @@ def test_a_follower_decides_only_for_a_leader_that_cannot(leader: Any, stays: bo
     del nodes[1].peers.since[3]
     nodes.ask(1, MAINTENANCE + "Alarm", action="ACTIVATE", memberID=3, alarm="NOSPACE")
     assert has_alarm(nodes, leader, DOWN) == stays
+
+
+class Unstarted(Member):
+    def turn(self, after_ms: int = 0, *calls: Any) -> None: ...
+
+
+def test_a_member_promises_nothing_before_it_has_measured_its_disk() -> None:
+    member = Unstarted(elect=False, measure_disk=lambda: DiskReading(GIB))
+    assert member.node.disk_poll.answer("") is None
+    Member.turn(member)
+    assert member.node.disk_poll.answer("") == pytest.approx(GIB, abs=MIB)
+
+
+def test_a_member_that_has_not_measured_counts_as_it_last_reported() -> None:
+    nodes = on_disks(GIB, 3)
+    assert has_alarm(nodes, SHORT, SHORT)
+    assert has_alarm(nodes, SHORT, (200, b"null"))
 
 
 def with_stalled_commit(puts: int) -> Any:

@@ -91,6 +91,7 @@ class DiskPoll:
         self._driver = driver
         self._reading: DiskReading | None = None
         """With None, the disk counts as unlimited."""
+        self._is_measured = context.config.measure_disk is None
         self._is_pinned = False
         self._largest, self._largest_revision = StoreSize(), 0
         """The largest store that an asker has had, of those that this member has yet to reach."""
@@ -98,8 +99,10 @@ class DiskPoll:
         self._next_ns = self._next_bytes = self._round_bytes = 0
         self.task = Task(self._step, follows_entries=True)
 
-    def answer(self, size_header: str) -> int:
-        """Return the answer for `SPARE_PATH`."""
+    def answer(self, size_header: str) -> int | None:
+        """Return the answer for `SPARE_PATH`. With None, askers keep this member's last one."""
+        if not self._is_measured:
+            return None
         words = size_header.split()[:_SIZE_WORDS]  # a later release may add more
         if len(words) < _SIZE_WORDS or not all(map(_is_number, words)):
             return self._own_report(self._size(counts_log=True))
@@ -183,7 +186,7 @@ class DiskPoll:
     def _measured(self, voter: _Voter, included: int, result: object) -> None:
         if not self._defragmentation.has_copy:
             self._reading = result if isinstance(result, DiskReading) else None
-            self._is_pinned = self._backend.is_pinned
+            self._is_measured, self._is_pinned = True, self._backend.is_pinned
             self._store_own(self._own_limits())
         self._record(voter, included, self._own_report())
 
