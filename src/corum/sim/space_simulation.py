@@ -18,7 +18,7 @@ from corum.pb import rpc
 from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.core.ports import NodeConfig
 from corum.server.space.sizes import REAL
-from corum.sim.checkers.space import LOOK_NS, SpacePromises
+from corum.sim.checkers.space import ALARM_END_NS, LOOK_NS, SpacePromises
 from corum.sim.environment.cluster import Cluster, Conditions
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.volume import Volume
@@ -44,6 +44,8 @@ OTHER_FILES_NS: Final = 20 * NS_PER_S
 STUCK_NS: Final = 2_400 * NS_PER_MS
 """Enough to repeat a stuck commit on a slow disk, and to try the next one."""
 MANY_KEYS: Final = 128
+OVERWRITTEN_TIMES: Final = 4
+"""A commit of this many times the whole store consists of overwritten values."""
 LOCKS: Final = (b"held/revoked", b"held/deleted", b"held/without a lease")
 PLAIN_HABITS: Final = Habits()
 
@@ -162,7 +164,7 @@ class SpaceSimulation:
     def _run(self) -> None:
         story, clients = self.story, self._clients
         self.cluster.start()
-        spawn(self._promises.watch())
+        spawn(self._promises.watch(self._relieve))
         self._phase("taking locks", self._take_locks())
         for machine, commit_ms in zip(self.cluster.machines, story.commit_ms, strict=True):
             machine.commit_ns = commit_ms * NS_PER_MS
@@ -273,10 +275,21 @@ class SpaceSimulation:
         elif was_piled_up and volume.holds_log and is_log_short:
             self._enlarge(machine, "the log")
 
+    def _relieve(self, machine: Machine) -> bool:
+        """A known limit: a slow follower commits at once what the leader has already compacted."""
+        leader = self.cluster.leader
+        if leader is None or not (machine.commit_ns and machine.node.commits.is_full):
+            return False
+        store_bytes = leader.backend.size_in_use + leader.backend.uncommitted_bytes()
+        if machine.backend.uncommitted_bytes() < OVERWRITTEN_TIMES * store_bytes:
+            return False
+        self._enlarge(machine, "a backlog of overwrites")
+        return True
+
     def _enlarge(self, machine: Machine, reason: str) -> None:
         volume = _volume(machine)
         volume.size_bytes += volume.database_bytes()
-        self._promises.excuse()
+        self._promises.excuse(ALARM_END_NS)
         self.world.counts[f"disks enlarged for {reason}"] += 1
         self.world.trace(f"{machine}: the disk is enlarged for {reason}")
 

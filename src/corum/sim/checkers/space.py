@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from corum.common.values import MIB, NS_PER_MS, NS_PER_S
@@ -15,7 +16,7 @@ LOOK_NS: Final = 200 * NS_PER_MS
 RETRY_NS: Final = 3 * NS_PER_S
 """The time in which a member notices that another program has freed space."""
 ALARM_END_NS: Final = 5 * NS_PER_S
-"""The time from the purge of a segment to the end of an alarm: a round of reports, and a pause."""
+"""The time from new space to the end of an alarm: a round of reports, and a pause."""
 FIXED_BYTES: Final = MIB
 """A store clearly fits if its disk has this, the log, and twice the store's pages."""
 
@@ -32,15 +33,20 @@ class SpacePromises:
         self._logs: dict[Machine, tuple[int, int]] = {}
         """The size of each log, and when it was last so large. It falls after `ALARM_END_NS`."""
 
-    def watch(self) -> Process:
-        """No majority fills up through the cluster's own writes."""
+    def watch(self, relieve: Callable[[Machine], bool]) -> Process:
+        """No majority fills up through the cluster's own writes.
+
+        `relieve` makes room on a member that has met a known limit, and returns whether it has.
+        """
         world = self._world
         while True:
             yield lambda resume: world.after(LOOK_NS, lambda: resume(None))
             self._look()
             full = [each for each in self._cluster.up if each.node.disk.is_full]
             world.counts["looks at a full minority"] += bool(full)
-            if not self._is_excused and not self._is_majority_left(full):
+            if self._is_excused or self._is_majority_left(full):
+                continue
+            if not self._is_majority_left([each for each in full if not relieve(each)]):
                 raise Violation(f"the cluster has filled the disks of {full}: {self.describe()}")
 
     def _look(self) -> None:
@@ -50,14 +56,14 @@ class SpacePromises:
             if each.disk.log_bytes() >= log_bytes or now_ns > seen_ns + ALARM_END_NS:
                 self._logs[each] = each.disk.log_bytes(), now_ns
         if any(each.disk.volume and each.disk.volume.other_bytes for each in cluster.machines):
-            self.excuse()
+            self.excuse(RETRY_NS)
         for each in cluster.up:
             pending_bytes = each.backend.uncommitted_bytes()
             self._peak_bytes = max(self._peak_bytes, each.backend.size_in_use + pending_bytes)
 
-    def excuse(self) -> None:
+    def excuse(self, duration_ns: int) -> None:
         """Promise nothing until the members can have noticed that their disks have changed."""
-        self._excused_until_ns = self._world.now_ns + RETRY_NS
+        self._excused_until_ns = max(self._excused_until_ns, self._world.now_ns + duration_ns)
 
     @property
     def _is_excused(self) -> bool:
