@@ -14,7 +14,8 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
         {"+ deleting, share + newest.uncommitted_bytes)": "+ deleting, 0)"},
     ),
     "space: a member that is behind trusts the asker's compactions": (
-        f"{_STORY}[slow_followers]",
+        "server/upkeep/test_disk_poll.py"
+        "::test_a_member_that_is_behind_counts_the_largest_size_on_its_way",
         {"if is_passed or newest.total_bytes >= self._largest.total_bytes:": "if True:"},
     ),
     "space: the log's claim lapses when it cannot be met": (

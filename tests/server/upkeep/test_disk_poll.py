@@ -161,6 +161,12 @@ def test_a_member_that_is_behind_reports_the_space_that_it_will_have() -> None:
     assert answer(f"9 {MIB} {3 * MIB} {MIB} 0") == pytest.approx(level - 4 * MIB, abs=MIB // 8)
 
 
+def test_a_member_that_is_behind_counts_the_largest_size_on_its_way() -> None:
+    answer = Member(elect=False, measure_disk=lambda: DiskReading(GIB)).node.disk_poll.answer
+    at_peak = answer(f"9 {100 * MIB} {300 * MIB} 0 0")
+    assert answer(f"10 {MIB} {3 * MIB} 0 0") == at_peak
+
+
 def test_a_member_that_is_ahead_of_the_asker_reports_its_present_space() -> None:
     member = with_stalled_commit(100)
     answer = member.node.disk_poll.answer
