@@ -37,7 +37,8 @@ RESUMING: Final = '-o "cache_dir=$STEP_CACHE" --last-failed'
 """With an empty cache, pytest runs all tests."""
 TESTS_FAILED: Final = 1
 """pytest's exit status if it ran all tests, and some failed."""
-PYTEST: Final = f"{shlex.quote(sys.executable)} -m pytest -q --long --require-tools {RESUMING}"
+PYTHON: Final = shlex.quote(sys.executable)
+PYTEST: Final = f"{PYTHON} -m pytest -q --long --require-tools {RESUMING}"
 WORKERS: Final = "--numprocesses=3 --dist=loadfile"
 """Long tests mostly wait, so two cores serve three of them beside a build."""
 LONG: Final = f"{PYTEST} {WORKERS} -m '(long or longer) and not interpreted and not quiet'"
@@ -166,14 +167,14 @@ STEPS: Final = {
     ),
     "installs": Step(
         "dist/ with tar, pip, uv, pipx, apt, systemd and qemu",
-        f"CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
+        f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} tests/install",
         _only("install"),
         DIST,
         lane=1,
     ),
     "windows": Step(
         "the zip and the wheel under Wine",
-        f"{shlex.quote(sys.executable)} tools/wine.py",
+        f"{PYTHON} tools/prepare.py build --group=release && {PYTHON} tools/wine.py",  # for Zig
         _only(
             "windows", "client", "etcd3", "recipes", "pytest_plugin", "cluster", "daemon", "backend"
         ),

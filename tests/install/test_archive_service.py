@@ -9,7 +9,7 @@ import pytest
 from install.machines import Machines, archive_of
 from install.test_own_etcd import OWN_UNIT, install_go
 from support import buckets
-from support.releases import released
+from support.releases import RELEASES, released
 from support.servers import REPOSITORY
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(6_000)]
@@ -17,15 +17,13 @@ ALL = (1, 2, 3)
 AS_APP = "set -a; . /shared/site/app/env; ETCDCTL_ENDPOINTS=https://10.0.0.{}:2379 etcdctl"
 PID = "systemctl show --value --property=MainPID {}"
 INSTALL = "corum-*/install-service"
-WITH_RUNTIME = "339446c"
-"""Release 0.8.0, whose commands start a folder runtime/."""
 
 
 @pytest.fixture(scope="module")
 def old_archive(site: Machines) -> str:
-    """Its path on the machines."""
-    if not (old := site.shared / f"{WITH_RUNTIME}.tar.gz").exists():
-        checkout = Path(released(WITH_RUNTIME).argv[0]).parents[2]
+    """The last release's, by its path on the machines."""
+    if not (old := site.shared / f"{RELEASES[-1]}.tar.gz").exists():
+        checkout = Path(released(RELEASES[-1]).argv[0]).parents[2]
         archive_of(checkout, site.shared.parent).rename(old)
     return f"/shared/{old.name}"
 
@@ -81,7 +79,7 @@ def test_the_readmes_cluster_lives_through_an_upgrade_and_a_reboot(
         machines.wait(3, f"{AS_APP.format(3)} get /app/key | grep kept")
 
 
-def test_a_cluster_of_0_8_0_is_upgraded_and_goes_back(
+def test_a_cluster_of_the_last_release_is_upgraded_and_goes_back(
     machines: Machines, archive: Path, old_archive: str, tmp_path: Path
 ) -> None:
     def install(machine: int, file: str) -> None:
