@@ -34,22 +34,28 @@ def unix_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
     return socket.socket(socket.AF_UNIX, kind)
 
 
+def refuse_at_once(link: socket.socket, ip: str) -> None:
+    """Prepare a connect. Windows would report a closed port of this machine only after 2 s."""
+    if sys.platform == "win32":
+        import ipaddress
+
+        from corum.common.system import windows
+
+        if ipaddress.ip_address(ip).is_loopback:
+            windows.refuse_at_once(link.fileno())
+
+
 def connect(host: str, port: int, timeout_s: float | None) -> socket.socket:
-    """Connect by TCP. Windows would report a closed port of this machine only after 2 s."""
+    """Connect by TCP, with `refuse_at_once`."""
     if sys.platform != "win32":
         return socket.create_connection((host, port), timeout_s)
-    import ipaddress
-
-    from corum.common.system import windows
-
     failure = OSError(f"{host} has no address")
     for family, kind, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
         try:
             with ExitStack() as on_failure:
                 link = on_failure.enter_context(socket.socket(family, kind))
                 link.settimeout(timeout_s)
-                if ipaddress.ip_address(address[0]).is_loopback:
-                    windows.refuse_at_once(link.fileno())
+                refuse_at_once(link, str(address[0]))
                 link.connect(address)
                 on_failure.pop_all()
                 return link

@@ -153,6 +153,7 @@ class Dial:
             try:
                 self._sock = socket.socket(family, socket.SOCK_STREAM)
                 self._sock.setblocking(False)
+                net.refuse_at_once(self._sock, where[0])
                 code = self._sock.connect_ex(where)
             except OSError as error:
                 code = error.errno or errno.EIO
