@@ -30,3 +30,17 @@ def test_the_system_and_what_is_installed_choose_the_package_or_the_archive(
     patch_io.setattr(installing, "_PACKAGE", tmp_path / "package")
     (tmp_path / present).mkdir(parents=True)
     assert command in next(installing.steps())
+
+
+@pytest.mark.parametrize("system", ["debian", "ubuntu"])
+def test_a_corum_that_was_copied_beside_gos_commands_does_not_name_their_etcdutl(
+    system: str, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr("platform.freedesktop_os_release", lambda: {"ID": system})
+    patch_io.setattr("corum.native.ONE_FILE", object())
+    patch_io.setattr("sys.executable", str(tmp_path / "corum"))
+    patch_io.setattr("corum.common.installation.SERVICE", tmp_path / "service")
+    patch_io.setattr(installing, "_PACKAGE", tmp_path / "package")
+    (tmp_path / "etcdutl").touch()
+    assert "install-service" in " ".join(installing.steps())
+    assert installing.etcdutl(after_steps=True) == str(tmp_path / "service/etcdutl")

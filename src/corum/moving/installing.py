@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from corum import native
 from corum.common import installation, versions
 
 _OLDEST_DEBIAN: Final = 12
@@ -33,17 +34,22 @@ def steps() -> Iterator[str]:
 def etcdutl(*, after_steps: bool) -> str:
     """Go's etcdutl has no `export`, and may come first on the PATH."""
     is_copied = installation.SERVICE.exists() or (after_steps and not _takes_package())
-    if installation.archive() and is_copied:
-        return str(installation.SERVICE / "etcdutl")  # this folder may be gone by then
+    if _is_from_archive() and is_copied:  # this folder may be gone by then, or hold Go's etcdutl
+        return str(installation.SERVICE / "etcdutl")
     path = Path(sys.executable).with_name("etcdutl")
     return shlex.quote(str(path)) if path.exists() else "etcdutl"
+
+
+def _is_from_archive() -> bool:
+    """Also true for a command that was copied out of the archive's folder."""
+    return bool(native.ONE_FILE or installation.archive())
 
 
 def _takes_package() -> bool:
     """The package and the archive's service refuse each other, so an installed one decides."""
     if _PACKAGE.exists():
         return True
-    if installation.SERVICE.exists() or installation.archive():
+    if installation.SERVICE.exists() or _is_from_archive():
         return False
     try:
         system = platform.freedesktop_os_release()
