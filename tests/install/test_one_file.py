@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -74,6 +75,17 @@ def test_a_renamed_copy_and_a_link_to_it_stay_the_command(
     (tmp_path / "link").symlink_to(name)
     for typed in (name, "link"):
         assert output((f"./{typed}", "--version"), tmp_path).startswith(first_words)
+
+
+def test_a_member_that_is_started_through_a_link_has_the_links_name(
+    top: Path, tmp_path: Path
+) -> None:
+    """`pgrep -x etcd` and `killall etcd` find Go's etcd behind such a link."""
+    os.link(top / "etcd", tmp_path / "3.7")
+    (link := tmp_path / "etcd").symlink_to("3.7")
+    with servers.running(program_of(link), tmp_path / "server") as server:
+        assert Path(f"/proc/{server.pid}/comm").read_text() == "etcd\n"
+        assert Path(f"/proc/{server.pid}/cmdline").read_text().startswith(f"{link}\0")
 
 
 def test_a_running_member_keeps_its_release_when_its_file_is_replaced(
@@ -224,6 +236,17 @@ def test_a_file_that_is_cut_short_says_so(top: Path, tmp_path: Path) -> None:
     os.truncate(file := shutil.copy(top / "etcdctl", tmp_path), 20_000_000)
     refused = subprocess.run([file, "version"], capture_output=True, text=True)
     assert (refused.returncode, "Copy it from corum's archive" in refused.stderr) == (126, True)
+
+
+def test_under_a_limit_of_file_sizes_a_command_names_a_way_that_works(
+    top: Path, tmp_path: Path
+) -> None:
+    os.link(top / "etcdctl", file := tmp_path / "etcdctl")
+    limited = (need("prlimit"), "--fsize=1000000", file, "version")
+    refused = subprocess.run(limited, capture_output=True, text=True)
+    assert (refused.returncode, "File too large" in refused.stderr) == (126, True)
+    output(shlex.split(refused.stderr.splitlines()[-1]), tmp_path)
+    output(limited, tmp_path)
 
 
 def test_a_traceback_names_files_and_lines(top: Path) -> None:

@@ -11,6 +11,7 @@
 #include <libgen.h>
 #include <link.h>
 #include <pthread.h>
+#include <signal.h>
 #include <sys/auxv.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -227,6 +228,7 @@ int main(int argc, char **argv) {
                         "Copy it from corum's archive again, with mode 755.\n", argv[0]);
         return CANNOT_RUN;
     }
+    signal(SIGXFSZ, SIG_IGN); /* as Python will; `ulimit -f` also limits a copy in memory */
     if (argc == 2 && strcmp(argv[1], UNPACK) == 0) {
         if (unpack()) return 0;
         fprintf(stderr, "cannot write %s: %m\nRun this as root, or as the owner of %s.\n", folder, self_path);

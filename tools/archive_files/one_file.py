@@ -128,17 +128,19 @@ def main() -> None:
     sys.executable = PATH  # Python would obey PYTHONEXECUTABLE
     sys.one_file = Importer()
     sys.meta_path[2:] = [sys.one_file]  # after the built-in and the frozen modules
-    if module := _module_to_run():
-        command = next((name for name in COMMANDS if COMMANDS[name][0] == module), None)
+    if given := _module_to_run():
+        command = next((name for name in COMMANDS if COMMANDS[name][0] == given), None)
         if command is None:
             import runpy
 
-            runpy.run_module(module, run_name="__main__", alter_sys=True)
+            runpy.run_module(given, run_name="__main__", alter_sys=True)
             return
     else:
         command = _command_of(sys.argv[0], PATH)
     module, function = COMMANDS[command]
     sys.orig_argv[1:] = ["-m", module, *sys.argv[1:]]  # a member restarts with these words
-    is_files_own = command == _command_of(PATH)
-    sys.argv[0] = PATH if is_files_own else os.path.join(os.path.dirname(PATH), command)
+    # `ps` shows a member under this word. `corum` looks for the other commands beside it.
+    is_named = os.path.basename(sys.argv[0]) in (command, os.path.basename(PATH))
+    if given or command == "corum" or not is_named:
+        sys.argv[0] = os.path.join(os.path.dirname(PATH), command)
     sys.exit(getattr(__import__(module, fromlist=[function]), function)())

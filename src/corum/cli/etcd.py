@@ -35,7 +35,7 @@ def main(
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)
         return 1
     if argv is None:  # scripts find a member with `pidof etcd`
-        is_script = os.path.basename(sys.argv[0]) == "etcd" or sys.argv[0] == sys.executable
+        is_script = os.path.basename(sys.argv[0]) == "etcd" or native.ONE_FILE
         rename_process([sys.argv[0] if is_script else "etcd", *words])
     elif os.path.basename(sys.argv[0]) == "corum":  # `corum run` and `corum member run`
         # One file's line has no interpreter, whose place a further word could take.
