@@ -195,7 +195,7 @@ def test_last_returns_the_greatest_live_key_of_all_layers(backend: Backend) -> N
 
 
 @given(
-    st.lists(st.tuples(st.sampled_from("pdsc"), st.integers(0, 60)), max_size=120),
+    st.lists(st.tuples(st.sampled_from("ppdrsc"), st.integers(0, 60)), max_size=120),
     st.integers(0, 61),
     st.one_of(st.none(), st.integers(0, 61)),
     st.integers(0, 12),
@@ -213,6 +213,8 @@ def test_ranges_match_a_dict_model(
         elif what == "d":
             backend.delete(schema.AUTH, key)
             model.pop(key, None)
+        elif what == "r":
+            backend.bucket(schema.AUTH).sort_ahead(1)
         elif what == "s" and batch is None:
             index += 1
             batch = backend.seal(index, 1)
@@ -225,6 +227,7 @@ def test_ranges_match_a_dict_model(
     bucket = backend.bucket(schema.AUTH)
     assert bucket.range(start, end, limit) == (inside[:limit] if limit else inside)
     assert bucket.first(start, end or b"z") == (inside[0] if inside else None)
+    assert bucket.last() == max(model.items(), default=None)
     assert [row for rows in bucket.scan(start, end, 3) for row in rows] == inside
     number, rest = 0, start
     while rest is not None:

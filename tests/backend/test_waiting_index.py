@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from random import Random
+from typing import ClassVar
 
 import pytest
 
-from corum.backend import lmdb_writer, schema
+from corum.backend import schema
 from corum.backend.layered import SPARE_MEMORY_BYTES
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import Thresholds
@@ -36,14 +37,18 @@ def commit(backend: LmdbBackend) -> None:
     backend.committed(batch)
 
 
-def rows_in_an_index_commit(
-    backend: LmdbBackend, keys: int, value_bytes: int = 0, *, lists: bool = False
-) -> int:
-    """Add rows to an index of so many keys, one for each batch, until a batch takes them."""
+def fill_index(backend: LmdbBackend, keys: int) -> None:
     for number in range(keys):
         backend.put(schema.CURRENT, b"old %d" % number, b"record")
     commit(backend)
     backend.defer_own = True
+
+
+def rows_in_an_index_commit(
+    backend: LmdbBackend, keys: int, value_bytes: int = 0, *, lists: bool = False
+) -> int:
+    """Add rows to an index of so many keys, one for each batch, until a batch takes them."""
+    fill_index(backend, keys)
     for rows in range(1, 200):
         backend.put(schema.KEY, b"%d" % rows, bytes(value_bytes))
         backend.put(schema.CURRENT, b"new %d" % rows, b"record")
@@ -56,7 +61,7 @@ def rows_in_an_index_commit(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("keys", "rows"), [(1, 10), (100, 50), (5_000, 80)])
+@pytest.mark.parametrize(("keys", "rows"), [(1, 10), (59, 10), (100, 50), (5_000, 80)])
 def test_rows_wait_until_they_are_half_of_the_keys_within_bounds(
     backend: LmdbBackend, keys: int, rows: int
 ) -> None:
@@ -72,22 +77,58 @@ def test_no_more_rows_wait_while_memory_is_short(backend: LmdbBackend) -> None:
     assert rows_in_an_index_commit(backend, 5_000) == 10
 
 
-def test_no_more_rows_wait_while_ranges_read_them(backend: LmdbBackend) -> None:
-    assert rows_in_an_index_commit(backend, 5_000, lists=True) == 10
+@pytest.mark.slow
+def test_as_many_rows_wait_beside_ranges(backend: LmdbBackend) -> None:
+    """A home's steward reads a range every few seconds."""
+    assert rows_in_an_index_commit(backend, 5_000, lists=True) == 80
 
 
+class Watched(bytes):
+    """A key that notes when it is compared."""
+
+    compared: ClassVar[set[bytes]] = set()
+
+    def __lt__(self, other: bytes) -> bool:
+        self.compared.add(self)
+        return super().__lt__(other)
+
+
+@pytest.mark.parametrize("is_view", [False, True])
+def test_a_first_range_does_not_sort_all_waiting_rows(tmp_path: Path, is_view: bool) -> None:
+    """Sorting holds the GIL, so it stops the loop also in a worker."""
+    limits, rng = Thresholds(own_pending_max=200), Random(1)
+    backend = LmdbBackend(
+        tmp_path / "db", thresholds=limits, durable=False, available_memory=lambda: 1 << 40
+    )
+    with closing(backend):
+        fill_index(backend, 4_000)
+        keys = [Watched(b"new " + rng.randbytes(8)) for _ in range(1_500)]
+        for at in range(0, len(keys), 100):
+            backend.put(schema.KEY, b"%d" % at, b"value")
+            backend.bucket(schema.CURRENT).pending.update(dict.fromkeys(keys[at : at + 100], b"r"))
+            commit(backend)
+        assert backend.own_pending == len(keys)
+        Watched.compared.clear()
+        index = (backend.view() if is_view else backend).bucket(schema.CURRENT)
+        page, _ = index.keys(b"new", b"old", 10)
+        assert len(Watched.compared) < 2 * limits.own_pending_max
+        assert page == sorted(keys)[:10]
+
+
+@pytest.mark.parametrize("is_ascending", [False, True])
 def test_a_batch_that_is_sorted_in_parts_is_written_whole(
-    backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
+    backend: LmdbBackend, is_ascending: bool
 ) -> None:
-    monkeypatch.setattr(lmdb_writer, "_SORTED_AT_ONCE", 100)
-    rng, model = Random(1), dict[bytes, bytes]()
+    rng, model, bucket = Random(1), dict[bytes, bytes](), backend.bucket(schema.HISTORY)
     for _ in range(2):
-        for _ in range(3_000):
-            key = b"%d" % rng.randrange(6_000)
+        for number in range(6_000):
+            key = b"%05d" % (number if is_ascending else rng.randrange(12_000))
+            key = key * 200 if number % 500 == 0 else key  # too long for LMDB
             if rng.random() < 0.3:
-                backend.delete(schema.CURRENT, key)
+                bucket.delete(key)
                 model.pop(key, None)
             else:
-                backend.put(schema.CURRENT, key, model.setdefault(key, rng.randbytes(8)))
+                bucket.put(key, model.setdefault(key, rng.randbytes(8)))
+            bucket.sort_ahead(1_500)
         commit(backend)
-        assert backend.range(schema.CURRENT) == sorted(model.items())
+        assert bucket.range() == sorted(model.items())

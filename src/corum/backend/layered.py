@@ -29,6 +29,8 @@ _INDEX_ROW_BYTES: Final = 176  # with its share of a half-empty page
 _PAGE_BYTES: Final = 4_096
 _KEYS_PER_WAITING_ROW: Final = 2
 """A growing index is then written about three times in all."""
+_SMALL_INDEX_LIMITS: Final = 6
+"""Up to this many times `own_pending_max` keys, more waiting rows cost more CPU than they save."""
 SPARE_MEMORY_BYTES: Final = GIB
 """With less available, no more than `own_pending_max` rows wait. LMDB holds up to half as much in
 changed pages while it commits them."""
@@ -144,6 +146,9 @@ class LayeredBackend(ABC):
         self._sealed_bytes = before_bytes - self.uncommitted_bytes()
         if own:
             self._own_due, self._unindexed_bytes = False, 0
+        else:
+            for name in schema.OWN_BUCKETS:
+                buckets[name].sort_ahead(self._thresholds.own_pending_max)
         self._sealed_overlays, self._overlays = self._overlays, []
         self._in_flight = self._batch(sealed, self._sealed_overlays)
         return self._in_flight
@@ -151,8 +156,8 @@ class LayeredBackend(ABC):
     def _has_own_waited(self, rows: int) -> bool:
         """Whether the pending index rows have reached their limit.
 
-        Scattered rows rewrite most of the index, so a larger one waits for more of them. It does
-        not if memory is short, or if ranges read the rows: the loop would keep sorting them.
+        Scattered rows rewrite most of the index, so a larger one waits for more of them, unless
+        memory is short.
         """
         limits = self._thresholds
         filled = max(
@@ -160,10 +165,10 @@ class LayeredBackend(ABC):
         )
         if filled < 1:
             return False
-        wanted_rows = self.buckets[schema.CURRENT].entries() / _KEYS_PER_WAITING_ROW
+        size = self.buckets[schema.CURRENT].entries() / limits.own_pending_max
         return (
-            filled >= min(wanted_rows / limits.own_pending_max, limits.own_stretch_max)
-            or any(self.buckets[name].is_pending_sorted for name in schema.OWN_BUCKETS)
+            size < _SMALL_INDEX_LIMITS
+            or filled >= min(size / _KEYS_PER_WAITING_ROW, limits.own_stretch_max)
             or self._available_memory() < SPARE_MEMORY_BYTES
         )
 

@@ -18,11 +18,12 @@ Row = tuple[bytes, bytes]
 Data = dict[bytes, bytes | None]
 
 _Slice = tuple[Data, list[bytes], int, int]
-"""A layer, its sorted keys, and the range's start and stop positions in them."""
+"""A layer, a run of its sorted keys, and the range's start and stop positions in that run."""
 
 _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
 # up to this many new keys, single insertions are faster than sorting the whole list
 _INSORT_MAX: Final = 64
+_LAYERS: Final = 2
 SCAN_BYTES: Final = 256 << 10
 """A chunk of this size stays in the processor's cache while it is read, checked and used."""
 _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
@@ -97,25 +98,34 @@ def overlaid(overlays: Sequence[Overlay], name: str, base: Base) -> Base:
 
 
 class SortedKeys:
-    """The keys of a growing dict, in order. The dict must never lose a key."""
+    """The keys of a growing dict, in sorted runs. The dict must never lose a key.
 
-    __slots__ = ("_data", "_keys")
+    New keys join the last run. The others never change, so copies share them.
+    """
 
-    def __init__(self, data: Data, keys: list[bytes] | None = None) -> None:
+    __slots__ = ("_data", "_ended_keys", "_runs")
+
+    def __init__(self, data: Data, runs: list[list[bytes]] | None = None, ended: int = 0) -> None:
         self._data = data
-        self._keys: list[bytes] = keys or []
+        self._runs: list[list[bytes]] = runs or [[]]
+        self._ended_keys = ended
+        """The number of keys before the last run."""
 
     def of_copy(self, data: Data) -> SortedKeys:
         """Return the sorted keys for a copy of the dict, reusing the work done so far."""
-        return SortedKeys(data, self._keys.copy())
+        runs = self._runs.copy()
+        runs[-1] = runs[-1].copy()
+        return SortedKeys(data, runs, self._ended_keys)
 
-    @property
-    def is_used(self) -> bool:
-        return bool(self._keys)
+    def end_run(self, keys_min: int) -> None:
+        """Sort the last run and begin another, if it has so many keys."""
+        if len(self._data) - self._ended_keys >= keys_min:
+            self.refreshed().append([])
+            self._ended_keys = len(self._data)
 
-    def refreshed(self) -> list[bytes]:
-        keys, data = self._keys, self._data
-        added = len(data) - len(keys)
+    def refreshed(self) -> list[list[bytes]]:
+        keys, data = self._runs[-1], self._data
+        added = len(data) - self._ended_keys - len(keys)
         if added:
             newest = islice(reversed(data), added)  # a dict keeps the order of insertion
             if added <= _INSORT_MAX:
@@ -124,7 +134,25 @@ class SortedKeys:
             else:
                 keys.extend(newest)
                 keys.sort()
-        return keys
+        return self._runs
+
+    def parts(self) -> Iterator[Data]:
+        """Yield the dict in parts that are quick to sort, with the smallest keys first."""
+        data = self._data
+        if len(self._runs) == 1:
+            yield data
+            return
+        runs = self.refreshed()
+        places = [0] * len(runs)
+        while sum(places) < len(data):
+            left = [(keys, at) for keys, at in zip(runs, places, strict=True) if at < len(keys)]
+            bound = min([keys[min(at + _CHUNK, len(keys)) - 1] for keys, at in left])
+            part: list[bytes] = []
+            for number, keys in enumerate(runs):
+                at = places[number]
+                places[number] = bisect_right(keys, bound, at)
+                part += keys[at : places[number]]
+            yield {key: data[key] for key in part}
 
 
 class Reader:
@@ -234,14 +262,14 @@ class Reader:
             (self._sealed, self._sealed_keys),
             (self.pending, self._pending_keys),
         ):
-            keys = ordered.refreshed()
-            at = bisect_left(keys, start)
-            if at < len(keys) and keys[at] < end and (found is None or keys[at] <= found[0]):
-                value = data[keys[at]]
-                if value is None:  # finding the row after a deleted one needs a full merge
-                    rows = self.range(start, end, 1)
-                    return rows[0] if rows else None
-                found = keys[at], value
+            for keys in ordered.refreshed():
+                at = bisect_left(keys, start)
+                if at < len(keys) and keys[at] < end and (found is None or keys[at] <= found[0]):
+                    value = data[keys[at]]
+                    if value is None:  # finding the row after a deleted one needs a full merge
+                        rows = self.range(start, end, 1)
+                        return rows[0] if rows else None
+                    found = keys[at], value
         return found
 
     def values(
@@ -272,10 +300,9 @@ class Reader:
 
     def last(self) -> Row | None:
         """Return the row with the greatest key."""
-        keys = set(islice(reversed(self._pending_keys.refreshed()), 1))
-        keys.update(islice(reversed(self._sealed_keys.refreshed()), 1))
+        runs = self._pending_keys.refreshed() + self._sealed_keys.refreshed()
         row = self._base.last()
-        top = max(keys, default=b"")
+        top = max([keys[-1] for keys in runs if keys], default=b"")
         if row is not None and row[0] > top:
             return row
         value = self.get(top) if top else None
@@ -326,11 +353,11 @@ class Reader:
             (self.pending, self._pending_keys),
         ):
             if data:
-                keys = ordered.refreshed()
-                low = bisect_left(keys, start)
-                high = len(keys) if end is None else bisect_left(keys, end, low)
-                if low < high:
-                    found.append((data, keys, low, high))
+                for keys in ordered.refreshed():
+                    low = bisect_left(keys, start)
+                    high = len(keys) if end is None else bisect_left(keys, end, low)
+                    if low < high:
+                        found.append((data, keys, low, high))
         return found
 
 
@@ -347,6 +374,8 @@ def _merged(
     for _, ordered, low, high in slices:
         if high > low + rows and (bound is None or ordered[low + rows - 1] < bound):
             bound = ordered[low + rows - 1]
+    if len(slices) > _LAYERS:
+        bound = _bound_of_runs(slices, rows, bound)
     if bound is not None and keys and keys[-1] > bound:
         upto = bisect_right(keys, bound)
         keys, values = keys[:upto], values[:upto]
@@ -354,6 +383,14 @@ def _merged(
         upto = high if bound is None else bisect_right(ordered, bound, low, high)
         keys, values = _changed(keys, values, data, ordered[low:upto])
     return keys, values, None if bound is None else bound + b"\0"
+
+
+def _bound_of_runs(slices: list[_Slice], rows: int, bound: bytes | None) -> bytes | None:
+    """Lower `bound` until all slices together have at most `rows` keys up to it."""
+    keys: list[bytes] = []
+    for _, ordered, low, high in slices:
+        keys += ordered[low : high if bound is None else bisect_right(ordered, bound, low, high)]
+    return sorted(keys)[rows - 1] if len(keys) > rows else bound
 
 
 def _changed(
@@ -398,10 +435,9 @@ class Bucket(Reader):
         self._measured_rows = len(pending)
         return self._measured_bytes
 
-    @property
-    def is_pending_sorted(self) -> bool:
-        """Whether a range has read the pending rows."""
-        return self._pending_keys.is_used
+    def sort_ahead(self, rows: int) -> None:
+        """Sort the pending keys in runs of about `rows`, so that no later range sorts more."""
+        self._pending_keys.end_run(rows)
 
     def _begin_pending(self) -> None:
         self.pending = {}
@@ -425,6 +461,10 @@ class Bucket(Reader):
         self._begin_pending()
         return self._sealed
 
+    def sealed_keys(self) -> SortedKeys:
+        """Return the keys of the sealed rows, for another thread."""
+        return self._sealed_keys.of_copy(self._sealed)
+
     def lay(self, name: str, overlay: Overlay) -> None:
         """Apply the changes that `overlay` makes to this bucket, `name`."""
         self._base = overlay.over(name, self._base)
@@ -443,9 +483,9 @@ class Bucket(Reader):
 
     def frozen(self, base: Base) -> Reader:
         """Return a point-in-time reader of this bucket's uncommitted rows on top of `base`."""
-        pending, sealed = self.pending.copy(), self._sealed
-        keys = self._pending_keys.of_copy(pending), self._sealed_keys.of_copy(sealed)
-        return Reader(base, pending, sealed, *keys)
+        pending = self.pending.copy()
+        pending_keys = self._pending_keys.of_copy(pending)
+        return Reader(base, pending, self._sealed, pending_keys, self.sealed_keys())
 
 
 def pending_rows(buckets: dict[str, Bucket], names: tuple[str, ...]) -> int:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, suppress
-from io import BytesIO
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -19,7 +17,6 @@ from corum.backend.lmdb_checksums import SUMS, Checksums, written_bytes
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES
 from corum.backend.lmdb_map import MAP_BYTES, lock_of, open_mapped
-from corum.backend.sorting import Sorter
 from corum.common import progress
 from corum.common.files import is_same_file, link_file
 from corum.common.system import fs
@@ -28,7 +25,6 @@ from corum.common.values import KIB, MIB
 if TYPE_CHECKING:
     from lmdb import Transaction
 
-_SORTED_AT_ONCE: Final = 40_000
 _SLOW_GROWTH_PAGES: Final = 2
 _AHEAD_BYTES: Final = 64 * KIB
 _AHEAD_FROM_BYTES: Final = MIB
@@ -231,34 +227,13 @@ def _write_counted(txn: Transaction, db: Any, data: Data) -> int:
 
 
 def _write_rows(txn: Transaction, db: Any, data: Data) -> None:
-    """Write rows in key order, for page locality."""
-    has_deletions = None in data.values()
-    for keys in _in_order(data):
-        _put_rows(txn, db, data, _delete_rows(txn, db, data, keys) if has_deletions else keys)
-
-
-def _in_order(data: Data) -> Iterator[list[bytes]]:
-    """Yield the sorted keys, in parts if sorting all at once would hold the GIL for long."""
-    if len(data) <= 2 * _SORTED_AT_ONCE:
-        yield sorted(data)  # takes a third of the time of sorting the items
-        return
-    with closing(Sorter(BytesIO)) as sorter:
-        keys = iter(data)
-        while part := list(islice(keys, _SORTED_AT_ONCE)):
-            sorter.add(part)
-        yield from sorter.sorted()
-
-
-def _delete_rows(txn: Transaction, db: Any, data: Data, keys: list[bytes]) -> list[bytes]:
-    """Delete those of `keys` that have no value, and return the others."""
-    for key in keys:
-        if data[key] is None:
-            txn.delete(key, db=db)
-    return [key for key in keys if data[key] is not None]
-
-
-def _put_rows(txn: Transaction, db: Any, data: Data, keys: list[bytes]) -> None:
-    """Write the rows of these sorted keys. Appends if all come after the last key."""
+    """Write rows in key order, for page locality. Appends if all come after the last key."""
+    keys = sorted(data)  # takes a third of the time of sorting the items
+    if None in data.values():
+        for key in keys:
+            if data[key] is None:
+                txn.delete(key, db=db)
+        keys = [key for key in keys if data[key] is not None]
     if keys:
         # Not a list: a batch is too large for the processor's caches, so each pass over it is slow.
         rows = cast("Iterator[Row]", zip(keys, map(data.__getitem__, keys), strict=True))

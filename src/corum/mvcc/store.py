@@ -118,6 +118,8 @@ class Store:
                 reads.live += live
                 reads.dead += dead
             buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(main_of(rows[-1][0]))
+            for name in schema.OWN_BUCKETS:
+                self.backend.bucket(name).sort_ahead(self.thresholds.own_pending_max)
 
     # ---- reads
 
