@@ -147,6 +147,16 @@ def test_the_limit_of_a_control_group_bounds_the_available_memory(
     assert own_process.available_memory_bytes() == available_mib << 20
 
 
+def test_the_limit_of_the_address_space_bounds_the_available_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(own_process, "read_proc", lambda _: "MemAvailable: 4096000 kB\n")
+    monkeypatch.setattr(own_process, "_control_groups", lambda _: ())
+    monkeypatch.setattr(own_process, "limit", lambda _: 1_000 << 20)
+    monkeypatch.setattr(own_process, "memory_bytes", lambda: (700 << 20, 50 << 20))
+    assert own_process.available_memory_bytes() == 300 << 20
+
+
 def test_a_full_sync_falls_back_only_where_it_is_unsupported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

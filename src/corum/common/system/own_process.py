@@ -109,9 +109,9 @@ def usable_cpus() -> int:
 
 
 def available_memory_bytes() -> int:
-    """Return the memory that is free or only a cache, within the limits of the control groups.
+    """Return the memory that is free or only a cache. It is 0 except on Linux.
 
-    It is 0 except on Linux.
+    The limits of the control groups and of the address space lower it.
     """
     words = read_proc("meminfo").partition("MemAvailable:")[2].split()
     available = int(words[0]) << 10 if words else 0
@@ -120,11 +120,15 @@ def available_memory_bytes() -> int:
             with suppress(OSError, ValueError):  # without a limit, "max"
                 limit_bytes = int((folder / limit_name).read_text("ascii"))
                 used_bytes = int((folder / usage_name).read_text("ascii"))
+                if limit_bytes - used_bytes >= available:
+                    continue  # the kernel adds up the statistics over all groups below this one
                 for line in (folder / "memory.stat").read_text("ascii").splitlines():
                     name, _, size = line.partition(" ")
                     if name in (f"{prefix}active_file", f"{prefix}inactive_file"):
                         used_bytes -= int(size)
                 available = min(available, limit_bytes - used_bytes)
+    if (addresses_bytes := limit("AS")) >= 0:
+        available = min(available, addresses_bytes - memory_bytes()[0])
     return max(available, 0)
 
 
