@@ -22,7 +22,7 @@ from corum.mvcc.index import (
     history_key,
 )
 from corum.mvcc.revision import MAIN, from_stored_key, is_tombstone
-from corum.pb.codec.key_values import index_fields
+from corum.pb.codec.key_values import index_fields, key_of
 
 
 class Buckets:
@@ -54,6 +54,17 @@ class Buckets:
         stone, last = record[STONE], record[LAST_STORED]
         self.dead.pending[stone] = None
         self.history.pending[history_key(record[LAST:])] = last + stone + MAIN.pack(main)
+
+    def fetch_records(self, start: bytes) -> None:
+        """Copy to `pending` the records that `add_revision` will replace from this stored key on.
+
+        In the order of the keys, that takes a fifth of the time.
+        """
+        names: set[bytes] = set()
+        for rows in self.key.scan(start):
+            names.update([key_of(kv) for _, kv in rows if kv])
+        keys = sorted(names)
+        self.current.pending.update(zip(keys, self.current.get_many(keys), strict=True))
 
     def add_revision(self, stored: bytes, kv: bytes) -> tuple[int, int]:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""

@@ -40,8 +40,8 @@ class Page:
 class Store:
     """The multi-version key-value store of one member.
 
-    The time to open a store does not depend on its size. A backend imported from Go etcd has no
-    index: call `rebuild.rebuild_index` first.
+    Opening a store reads only the revisions whose index rows a crash has lost. A backend imported
+    from Go etcd has no index: call `rebuild.rebuild_index` first.
     """
 
     def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
@@ -112,7 +112,9 @@ class Store:
         """Index the revisions that were committed before their index rows were."""
         buckets, reads = self.buckets, self.reads
         indexed = schema.from_u64(buckets.index_meta.get(INDEXED_KEY))
-        for rows in buckets.key.scan(stored_key(indexed + 1, 0)):
+        start = stored_key(indexed + 1, 0)
+        buckets.fetch_records(start)
+        for rows in buckets.key.scan(start):
             for stored, kv in rows:
                 live, dead = buckets.add_revision(stored, kv)
                 reads.live += live
