@@ -199,13 +199,13 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
         client.auth.enable()
     with root(a) as client:
         for call, text in (
-            (client.auth.is_enabled, "etcd 3.4"),
             (partial(client.auth.add_user, "app", "word"), "etcd 3.4"),
             (partial(client.auth.change_password, "root", "other"), "etcd 3.4"),
             (partial(client.downgrade, "enable", "3.3"), "invalid downgrade"),
         ):
             with pytest.raises(ClientError, match=text):
                 call()
+        assert client.auth.is_enabled()  # a log entry for this would crash the others
         client.auth.add_user("certified", None)
         c.stop()
         until(lambda: client.put("k", "v") and a.log().count("saved snapshot") > 3)
@@ -215,12 +215,14 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
     swap(b)
     way_back = swap(c)
     with root(a) as client:
-        until(lambda: client.auth.is_enabled(), tolerating=(ClientError,))
+        until(lambda: client.auth.add_user("app", "word") or True, tolerating=(ClientError,))
     all_serve("corum")
     c.stop()
     printed("\n".join(["set -e", *way_back]), tmp_path)
     with root(a) as client, pytest.raises(ClientError, match=r"etcd 3\.4"):
-        client.auth.is_enabled()  # its entry would wait for the member that is away
+        client.auth.change_password(
+            "app", "other"
+        )  # it would wait for the member that is away
     c.program = debians
     c.start()
     all_serve("back")

@@ -31,7 +31,7 @@ REQUESTS = {
     "Auth/RoleAdd": rpc.AuthRoleAddRequest(name="r").SerializeToString(),
     "Auth/RoleGrantPermission": b"\x0a\x01r" + bytes_field(2, b"\x12\x01k\x78" + TOO_LONG),
     "Auth/UserAdd": b"\x0a\x01u" + bytes_field(3, b"\x08" + TOO_LONG),
-    "Auth/UserList": b"",
+    "Auth/AuthDisable": b"",
 }
 
 

@@ -310,6 +310,31 @@ def test_each_change_of_users_and_roles_takes_effect(member: Member) -> None:
 
 
 @pytest.mark.parametrize(
+    ("method", "fields", "is_for_users"),
+    [
+        ("AuthStatus", {}, True),
+        ("UserGet", {"name": "a"}, True),
+        ("UserGet", {"name": "b"}, False),
+        ("UserList", {}, False),
+        ("RoleGet", {"role": "r"}, False),
+        ("RoleList", {}, False),
+    ],
+)
+def test_reading_users_and_roles_writes_nothing(
+    member: Member, method: str, fields: dict[str, str], is_for_users: bool
+) -> None:
+    """A home reads them every minute, also while it is idle."""
+    member.add_users()
+    member.ask(AUTH + "RoleAdd", name="r")
+    member.ask(AUTH + "AuthEnable")
+    root, user = member.log_in("root"), member.log_in("a")
+    before = member.node.raft_storage.last_index()
+    assert member.ask(AUTH + method, root, **fields).header.revision == 1
+    assert (member.ask(AUTH + method, user, **fields) != DENIED) == is_for_users
+    assert member.node.raft_storage.last_index() == before
+
+
+@pytest.mark.parametrize(
     ("path", "fields", "is_for_users"),
     [
         (MAINTENANCE + "Status", {}, True),

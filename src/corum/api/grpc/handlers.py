@@ -19,18 +19,20 @@ from corum.server.services.interface import Services
 _AUTH_OPERATIONS: Final = {
     "AuthEnable": op.AUTH_ENABLE,
     "AuthDisable": op.AUTH_DISABLE,
-    "AuthStatus": op.AUTH_STATUS,
-    "UserGet": op.AUTH_USER_GET,
-    "UserList": op.AUTH_USER_LIST,
     "UserDelete": op.AUTH_USER_DELETE,
     "UserGrantRole": op.AUTH_USER_GRANT_ROLE,
     "UserRevokeRole": op.AUTH_USER_REVOKE_ROLE,
     "RoleAdd": op.AUTH_ROLE_ADD,
-    "RoleGet": op.AUTH_ROLE_GET,
-    "RoleList": op.AUTH_ROLE_LIST,
     "RoleDelete": op.AUTH_ROLE_DELETE,
     "RoleGrantPermission": op.AUTH_ROLE_GRANT_PERMISSION,
     "RoleRevokePermission": op.AUTH_ROLE_REVOKE_PERMISSION,
+}
+_AUTH_READS: Final = {
+    "AuthStatus": op.AUTH_STATUS,
+    "UserGet": op.AUTH_USER_GET,
+    "UserList": op.AUTH_USER_LIST,
+    "RoleGet": op.AUTH_ROLE_GET,
+    "RoleList": op.AUTH_ROLE_LIST,
 }
 _VALIDATORS: Final[dict[str, Callable[[Any], object]]] = {
     policies.CLUSTER + "MemberAdd": lambda request: checked_urls(request.peerURLs)
@@ -96,6 +98,7 @@ def _methods(services: Services) -> dict[str, dict[str, Callable[[Rpc[Any]], Non
             "UserAdd": auth.user_add,
             "UserChangePassword": auth.user_change_password,
             **{name: partial(auth.propose, each) for name, each in _AUTH_OPERATIONS.items()},
+            **{name: partial(auth.read, each) for name, each in _AUTH_READS.items()},
         },
         policies.CLUSTER: {
             "MemberAdd": cluster.member_add,

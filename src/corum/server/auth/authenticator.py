@@ -49,7 +49,7 @@ from corum.server.core.callers import (
 from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.proposals import Proposals
-from corum.server.core.requests import Operations, Request
+from corum.server.core.requests import Operations, Request, carry_out
 from corum.server.core.stores import Stores
 
 if TYPE_CHECKING:
@@ -354,6 +354,15 @@ class Auth:
         except errors.EtcdError as error:
             return error
         return None
+
+    def read(self, operation: int, request: Request, user: bytes) -> object:
+        """Return what the entry of a request that changes nothing would get from these users."""
+        try:
+            if self.store.enabled:
+                self._closed.check_marked(operation, user, request)
+        except errors.EtcdError as error:
+            return error
+        return carry_out(self.operations, operation, request)
 
     def _applied(self, change: Callable[[R], bytes], revokes: bool) -> Callable[[R], object]:
         """Wrap `change` as an apply operation that returns response bytes or an error."""

@@ -141,6 +141,12 @@ class Authorizer:
         if check is not None:
             cast("Callable[..., None]", check)(_proposer(data), request)
 
+    def check_marked(self, operation: int, user: bytes, request: object) -> None:
+        """Like `check_committed`, for a request without an entry. `user` is from `mark`."""
+        check = self._committed.get(operation)
+        if check is not None:
+            cast("Callable[..., None]", check)(_identity(user), request)
+
     # ---- when a request arrives
 
     def serve(self, reads: list[Read]) -> None:

@@ -44,7 +44,7 @@ NAME_BYTES_MAX: Final = 32_768
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _SHALLOW_BYTES_MAX: Final = 190
 """A message of up to this size cannot reach protobuf's nesting limit of 100."""
-_NEW_IN_3_5: Final = (op.AUTH_STATUS, op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
+_NEW_IN_3_5: Final = (op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
 
 
 def is_before_3_5(version: str | None) -> bool:
@@ -76,7 +76,7 @@ class Compatibility:
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
         if operation in _NEW_IN_3_5:
-            self._check_old_go(operation, request)
+            self._check_old_go(request)
         for member, listed in self._members.by_id.items():
             # A learner that is down must not stop the voters. Read replicas have at least level 2.
             unreported = LEVEL if listed.is_learner else 0
@@ -85,7 +85,7 @@ class Compatibility:
                     raise self._refusal(member, feature)
                 return
 
-    def _check_old_go(self, operation: int, request: Request) -> None:
+    def _check_old_go(self, request: Request) -> None:
         if isinstance(request, rpc.AuthUserAddRequest) and request.options.no_password:
             return
         allows_old = is_before_3_5(self._members.version)
@@ -95,8 +95,6 @@ class Compatibility:
             may_be_old = is_away or self._runs_old_go.get(member, allows_old)
             if may_be_old and member != self._members.local:
                 cause = f"member {member:x} may run Go's etcd 3.4"
-                if operation == op.AUTH_STATUS:  # the code with which that version answers
-                    raise errors.EtcdError(errors.UNIMPLEMENTED, f"no AuthStatus: {cause}")
                 text = f"etcdserver: cannot accept a password: {cause}; use a Go member, or wait"
                 raise errors.EtcdError(errors.FAILED_PRECONDITION, text)
 

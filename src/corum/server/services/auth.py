@@ -1,4 +1,4 @@
-"""The Auth service (rpc §9). Every call goes through the log; passwords are hashed first."""
+"""The Auth service (rpc §9). Every change goes through the log; passwords are hashed first."""
 
 from __future__ import annotations
 
@@ -39,6 +39,14 @@ class AuthService:
     def propose(self, operation: int, call: Rpc[Message]) -> None:
         """Replicate a request that holds no password."""
         self._proposals.add(operation, call.message, call.request, call.id, prefix=call.user)
+
+    def read(self, operation: int, call: Rpc[Message]) -> None:
+        """Answer after a read index. etcd uses the log, which makes every member write and sync."""
+
+        def serve(call_id: int, request: Message, _: object) -> None:
+            self._out.answer(call_id, self._auth.read(operation, request, call.user))
+
+        self._reads.add(serve, call.id, call.request)
 
     def user_add(self, call: Rpc[rpc.AuthUserAddRequest]) -> None:
         if call.request.options.no_password:
