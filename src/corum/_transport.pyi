@@ -740,6 +740,13 @@ class Pages:
     def take_groups(self) -> list[tuple[int, bytes]]:
         """Return the groups of checksums that have changed since the last call."""
 
+    def paced(self, commit: Callable[[], object]) -> object:
+        """Call `commit`, which writes this file without the GIL, and let it wait for the disk after
+        every few MB. Other writes to that disk then never queue behind more. Only Linux does so."""
+
+    def write_back(self) -> None:
+        """Send the changed pages to the disk in such steps. This does not make them durable."""
+
     def close(self) -> None:
         """Close the file as soon as its tables are closed."""
 

@@ -16,6 +16,7 @@ use crate::pages::rows::{Rows, key};
 use crate::pages::walks::{self, Walk};
 use crate::python::errors;
 use crate::python::pieces::Pieces;
+use crate::system::pacing;
 
 pyo3::create_exception!(
     corum._transport,
@@ -131,6 +132,14 @@ impl Pages {
 
     fn take_groups(&self) -> PyResult<Vec<(usize, Vec<u8>)>> {
         Ok(self.0.file()?.take_groups())
+    }
+
+    fn paced<'py>(&self, commit: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        pacing::paced(&self.0.file()?.file, || commit.call0())
+    }
+
+    fn write_back(&self, py: Python<'_>) -> PyResult<()> {
+        self.0.file().map(|file| py.detach(|| pacing::write_back(&file.file)))
     }
 
     fn close(&self) {

@@ -3,6 +3,8 @@
 //! `unix` serves Linux and macOS, and documents each name. `windows` has the same names. No other
 //! module asks which system it runs on; tests/common/test_system_boundary.py checks that.
 
+#[cfg(target_os = "linux")]
+pub mod pacing;
 #[cfg(unix)]
 mod signals;
 #[cfg(unix)]
@@ -15,6 +17,15 @@ pub use libc::{EBADMSG, EIO};
 pub use windows::*;
 #[cfg(unix)]
 pub use {signals::exec_on_signal, unix::*};
+
+#[cfg(not(target_os = "linux"))]
+pub mod pacing {
+    pub fn write_back(_: &std::fs::File) {}
+
+    pub fn paced<T>(_: &std::fs::File, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+}
 
 /// The system's own words for an error, without its number.
 fn own_text(error: &std::io::Error) -> String {

@@ -25,6 +25,8 @@ from corum.common.values import KIB, MIB
 if TYPE_CHECKING:
     from lmdb import Transaction
 
+_SPILLING_ROWS: Final = 100_000
+"""So many rows can change more pages than LMDB holds. It then writes some before the commit."""
 _SLOW_GROWTH_PAGES: Final = 2
 _AHEAD_BYTES: Final = 64 * KIB
 _AHEAD_FROM_BYTES: Final = MIB
@@ -59,6 +61,7 @@ class Writer:
         self.databases: Final[dict[str, Any]] = {}
         self.env = open_mapped(path, map_bytes, durable=durable, expected_bytes=expected_bytes)
         self._is_mapped = True
+        self._durable = durable
         try:
             self._open_tables()
             if is_new:
@@ -104,17 +107,23 @@ class Writer:
         """
         checksums = self.checksums
         before = size = checksums.value_bytes
+        count = 0
         try:
-            with checksums.committing(self.env, self.databases[SUMS]) as txn:
+            with checksums.committing(
+                self.env, self.databases[SUMS], is_paced=self._durable
+            ) as txn:
                 for name in emptied:
                     txn.drop(self.databases[name], delete=False)
                     size = 0 if name == schema.KEY else size
                 for name, data in rows:
+                    count += len(data)
                     if name == schema.KEY and size is not None:
                         size += _write_counted(txn, self.databases[name], data)
                     else:
                         _write_rows(txn, self.databases[name], data)
                 checksums.value_bytes = size
+                if self._durable and count >= _SPILLING_ROWS:
+                    checksums.pages.write_back()
         except BaseException:
             checksums.value_bytes = before
             raise

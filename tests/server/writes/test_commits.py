@@ -98,6 +98,21 @@ def test_index_rows_are_committed_when_idle(bench: Bench, rows: int, idle_ns: in
     assert not bench.commits.due(10 * idle_ns)
 
 
+@pytest.mark.parametrize(("index_rows", "backlog"), [(0, 4 * OPERATIONS_MAX), (200, 100)])
+def test_more_writes_may_wait_for_a_commit_of_many_index_rows(
+    bench: Bench, index_rows: int, backlog: int
+) -> None:
+    """It takes seconds on a slow disk, and all clients would wait for it."""
+    bench.put(b"first")
+    for number in range(index_rows):
+        bench.backend.put(schema.CURRENT, b"%d" % number, b"record")
+    bench.commits.run(5, 1, INTERVAL_NS)
+    bench.put(*(b"%d" % number for number in range(backlog)))
+    assert not bench.commits.backlogged
+    bench.put(b"last")
+    assert bench.commits.backlogged
+
+
 def test_a_commit_records_its_log_index(bench: Bench) -> None:
     """A restart replays from there."""
     bench.put(b"a")

@@ -26,6 +26,8 @@ from corum.server.core.tasks import Task
 BACKLOG_BATCHES: Final = 4
 BACKLOG_BYTES: Final = 64 * MIB
 """Proposals pause when more batches or bytes than this wait for a commit or a defragmentation."""
+INDEX_ROWS_PER_OPERATION: Final = 2
+"""A commit of very many index rows takes seconds, so half as many operations may wait for it."""
 INTERVAL_NS: Final = NS_PER_S
 WAIT_NS: Final = INTERVAL_NS * 9 // 10
 """How long the first write after a commit waits for others. The rest is for the commit itself."""
@@ -57,6 +59,8 @@ class Commits:
         self._is_eager = config.batch_interval_ns is None
         self._interval_ns = config.batch_interval_ns or (INTERVAL_NS if self._is_eager else 0)
         self._operations_max = config.batch_operations_max
+        self._backlog_max = self._usual_backlog_max = BACKLOG_BATCHES * self._operations_max
+        self._run_rows = config.thresholds.own_pending_max
         self._free_bytes = free_bytes
         self._ended = ended
         self._durations = context.ports.metrics.disk.backend_commit_duration_seconds
@@ -92,7 +96,7 @@ class Commits:
         """Whether proposals should wait, because too many writes are only in memory."""
         return (self.in_flight or self.paused) and (
             self._pending_bytes > BACKLOG_BYTES
-            or self._backend.pending_operations > BACKLOG_BATCHES * self._operations_max
+            or self._backend.pending_operations > self._backlog_max
         )
 
     def tick(self, now_ns: int) -> None:
@@ -100,6 +104,9 @@ class Commits:
         operations = self._backend.pending_operations
         is_pause, self._ticked_operations = operations == self._ticked_operations, operations
         self._pending_bytes = self._backend.pending_bytes()
+        if operations > self._usual_backlog_max:
+            for bucket in self._index.values():
+                bucket.sort_ahead(self._run_rows)
         if self._is_eager and self._stuck is None and operations:
             self._note_writes(operations, now_ns)
             is_large = self._pending_bytes >= min(EAGER_BYTES, self._free_bytes())
@@ -163,7 +170,10 @@ class Commits:
             self._write(self._stuck, self._stuck_waiting, now_ns)
             return
         waiting, self._waiting = self._waiting, []
+        index_rows = pending_rows(self._index, OWN_BUCKETS)
         batch = self._backend.seal(index, term)
+        index_rows -= pending_rows(self._index, OWN_BUCKETS)
+        self._backlog_max = max(self._usual_backlog_max, index_rows // INDEX_ROWS_PER_OPERATION)
         self._pending_bytes = self._operations = self._ticked_operations = 0
         if batch is None:
             _call(waiting)

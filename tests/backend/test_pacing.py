@@ -1,0 +1,93 @@
+"""A large commit reaches the disk in steps, so that the log's writes do not queue behind it."""
+
+import os
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from corum.backend import lmdb_writer, schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.values import KIB, MIB
+from support.systems import needs_linux
+
+pytestmark = needs_linux
+FIEMAP = 0xC020660B
+HEAD, EXTENT = struct.Struct("=QQIII4x"), struct.Struct("=16xQ16xI12x")
+EXTENTS_MAX = 1_024
+DELAYED = 4
+FILE_BYTES = 96 * MIB
+
+
+def unsent_bytes(fd: int) -> int:
+    """Return how much of a new file the file system has not given a place on the disk yet."""
+    import fcntl
+
+    found = bytearray(HEAD.pack(0, 1 << 40, 0, 0, EXTENTS_MAX) + bytes(EXTENTS_MAX * EXTENT.size))
+    fcntl.ioctl(fd, FIEMAP, found)
+    extents = found[HEAD.size :][: HEAD.unpack_from(found)[3] * EXTENT.size]
+    return sum(size for size, flags in EXTENT.iter_unpack(extents) if flags & DELAYED)
+
+
+@pytest.fixture
+def backend(tmp_path: Path) -> Iterator[LmdbBackend]:
+    with closing(LmdbBackend(tmp_path / "db")) as backend:
+        yield backend
+
+
+@pytest.fixture
+def fd(backend: LmdbBackend) -> Iterator[int]:
+    with backend.path.open("ab", buffering=0) as file:
+        mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines()]
+        device = os.fstat(file.fileno()).st_dev
+        name = f"{os.major(device)}:{os.minor(device)}"
+        if not any(mount[2] == name and mount[-3] in ("ext4", "xfs") for mount in mounts):
+            pytest.skip("only ext4 and XFS are paced")
+        yield file.fileno()
+
+
+def append(fd: int, size_bytes: int) -> None:
+    piece = bytes(4 * KIB)
+    for _ in range(size_bytes // len(piece)):
+        os.write(fd, piece)
+
+
+@pytest.mark.slow
+def test_paced_writes_leave_little_for_their_sync(backend: LmdbBackend, fd: int) -> None:
+    backend.file.checksums.pages.paced(lambda: append(fd, FILE_BYTES))
+    assert unsent_bytes(fd) < FILE_BYTES // 3
+
+
+def test_pages_that_were_written_before_the_commit_are_sent(backend: LmdbBackend, fd: int) -> None:
+    append(fd, 8 * MIB)
+    backend.file.checksums.pages.write_back()
+    assert unsent_bytes(fd) <= 2 * MIB
+
+
+class Watched:
+    """`Pages` that note the names of the methods that are used."""
+
+    def __init__(self, pages: object) -> None:
+        self._pages, self.used = pages, set[str]()
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        self.used.add(name)
+        return getattr(self._pages, name)
+
+
+@pytest.mark.parametrize("durable", [True, False])
+def test_only_commits_that_sync_are_paced(
+    tmp_path: Path, durable: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lmdb_writer, "_SPILLING_ROWS", 1)
+    with closing(LmdbBackend(tmp_path / "db", durable=durable)) as backend:
+        checksums = backend.file.checksums
+        monkeypatch.setattr(checksums, "pages", pages := Watched(checksums.pages))
+        backend.put(schema.AUTH, b"key", b"value")
+        commit(backend, 1, 1)
+        assert ("paced" in pages.used, "write_back" in pages.used) == (durable, durable)
+        assert backend.base(schema.AUTH).get(b"key") == b"value"
