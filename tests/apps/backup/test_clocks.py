@@ -1,26 +1,35 @@
 """A clock that is wrong for a while costs neither later times nor the retention."""
 
+import os
 import time
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from corum import Client
-from corum.apps.backup import points
-from corum.apps.backup.log import CLOCK_SET_BACK, Header, Log, Snapshot, Timeline
+from corum.apps.backup import points, retention
+from corum.apps.backup.agent import Agent
+from corum.apps.backup.copying import copy
+from corum.apps.backup.log import CLOCK_SET_BACK, Header, Log, Snapshot, Timeline, log_name
+from corum.client.options import Options
 from corum.common.values import NS_PER_S
+from corum.stores.errors import StoreUnavailable
+from corum.stores.store import Directory
 from support.backups import (
+    QUICK,
     agent_thread,
     cluster_keys,
     command,
     doctor_says,
+    fill,
     restore,
     wait_saved,
     wrong_clock,
 )
 from support.servers import Server
-from support.waiting import until
+from support.waiting import WAIT_S, beside, until
 
 DAY_S = 86_400
 
@@ -72,16 +81,88 @@ def test_a_clock_that_is_behind_the_stores_begins_no_timeline(
     assert len(points.spans(log)) == 1
 
 
+class OwnDisk(Directory):
+    """Its files get the time of this process's clock."""
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        if is_new := super().create(name, chunks):
+            os.utime(self._root / name, ns=(time.time_ns(), time.time_ns()))
+        return is_new
+
+
+class Full(Directory):
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        raise StoreUnavailable("No space left on device")
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_a_jump_of_the_only_clock_expires_nothing_in_the_store_or_its_copy(
+    server: Server, client: Client, store: Path, log: Log, tmp_path: Path
+) -> None:
+    fill(log, client, snapshots=2)
+    (target := tmp_path / "target").mkdir()
+    log = Log(OwnDisk(store))
+    with wrong_clock(20 * DAY_S), agent_thread(log, server.endpoint, inspection_s=0):
+        start = log.head().sequence
+        copy(log, OwnDisk(target), retention_ns=30 * DAY_S * NS_PER_S)
+        until(lambda: log.head().sequence > start + 6)
+        copy(log, OwnDisk(target), retention_ns=retention.DEFAULT_NS)
+    assert (store / log_name(1)).exists()
+    assert (target / log_name(1)).exists()
+
+
+@pytest.mark.process
+@pytest.mark.slow
+@pytest.mark.parametrize("saved_days", [(), (19.2, 20)])
+def test_a_store_that_fails_while_a_clock_is_ahead_keeps_its_history(
+    saved_days: tuple[float, ...], server: Server, client: Client, store: Path, log: Log
+) -> None:
+    fill(log, client, snapshots=2)
+    for days in saved_days:
+        time_ns = time.time_ns() + int(days * DAY_S) * NS_PER_S
+        log.append(replace(log.head(), sequence=log.end() + 1, time_ns=time_ns))
+    agent = Agent(Log(Full(store)), Options(server.endpoint), QUICK)
+    with wrong_clock(20 * DAY_S):
+        running = beside(agent.run)
+        try:
+            until(lambda: agent.metrics.errors.value > 1)
+        finally:
+            agent.stopped.set()
+            running.result(WAIT_S)
+    assert (store / log_name(1)).exists()
+
+
+@pytest.mark.parametrize(
+    ("last_days", "now_day", "oldest_day"),
+    [
+        pytest.param([], 10.1, 3, id="no pause"),
+        pytest.param([], 10.9, 3.75, id="the store is full"),
+        pytest.param([], 30, 3, id="nothing is saved any more"),
+        pytest.param([30, 30.25], 30.3, 3, id="soon after a pause"),
+        pytest.param([30, 30.25, 30.5], 30.6, 10, id="long after a pause"),
+    ],
+)
+def test_a_pause_of_the_log_counts_once_the_log_has_gone_on(
+    last_days: list[float], now_day: float, oldest_day: float, log: Log
+) -> None:
+    days = [*(quarter / 4 for quarter in range(41)), *last_days]
+    newest = written(log, [int(day * DAY_S) for day in days])
+    oldest = retention.oldest_needed(log, newest, int(now_day * DAY_S) * NS_PER_S)
+    assert oldest.time_ns == oldest_day * DAY_S * NS_PER_S
+
+
 def written(log: Log, *timelines: list[int]) -> Header:
-    """Write log files with these times, in seconds."""
+    """Write log files with these times, in seconds. Each has a snapshot of its own."""
     sequence, header = 0, None
+    log.write("snapshot", [])
     for number, times_s in enumerate(timelines, 1):
         timeline = Timeline(number, str(number), "1", sequence + 1, CLOCK_SET_BACK)
-        snapshot = Snapshot("", "", 1, 0, 0, "", sequence + 1, sequence + 1)
         for time_s in times_s:
             sequence, time_ns = sequence + 1, time_s * NS_PER_S
+            snapshot = Snapshot("snapshot", "", 1, time_ns, 0, "", sequence, sequence)
             header = Header(sequence, 1, timeline, snapshot, 1, time_ns, 0, "", 1, 0, time_ns, "")
-            log.append(replace(header, agent=""))
+            log.append(header := replace(header, agent="", retention_ns=retention.DEFAULT_NS))
     return header
 
 

@@ -35,7 +35,7 @@ def test_the_store_remembers_its_retention(
     server: Server, client: Client, log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_ns = time.time_ns
-    for days in (60, 30):
+    for days in (60, 30, 2):
         with monkeypatch.context() as patch:
             patch.setattr(time, "time_ns", lambda days=days: real_ns() - days * DAY_S * NS_PER_S)
             with agent_thread(log, server.endpoint, retention_s=90 * DAY_S):

@@ -236,7 +236,8 @@ class Agent:
             # Delete expired files without recording that in a header first: the store may be full.
             with suppress(StoreUnavailable, Damaged):
                 newest = self._timelines.as_own(self._log.newest() or self._log.head())
-                if oldest := retention.oldest_needed(self._log, newest, time.time_ns()):
+                now_ns = retention.present_ns(self._log, newest)
+                if oldest := retention.oldest_needed(self._log, newest, now_ns):
                     retention.delete_before(self._log, oldest, newest.kept)
 
     def _stand_by(self) -> None:

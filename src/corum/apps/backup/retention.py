@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from dataclasses import replace
 from itertools import chain, islice, pairwise, takewhile
 from typing import Final
@@ -15,6 +16,7 @@ from corum.common.values import NS_PER_S
 
 DEFAULT_NS: Final = 7 * 86_400 * NS_PER_S
 _DELETIONS_PER_CALL: Final = 1_000
+_WAIT_DIVISOR: Final = 14  # of the retention: 12 hours by default
 _NUMBER: Final = re.compile(r"\d{12}")  # in the name of a log file or a snapshot
 
 
@@ -49,11 +51,35 @@ def oldest_needed(log: Log, newest: Header, now_ns: int, unreadable: str = "") -
     snapshot named `unreadable` is not tried again.
     """
     header = points.last_until(log, newest, now_ns - newest.retention_ns)
+    is_new = header and header.snapshot.sequence > newest.oldest
+    if is_new and (last := _before_pause(log, newest, now_ns)):
+        header = points.last_until(log, newest, last.time_ns - newest.retention_ns)
     if header is None or header.snapshot.name == unreadable:
         return None
     if header.snapshot.sequence > newest.oldest:
         log.check(header.snapshot.name)
     return header.snapshot
+
+
+def _before_pause(log: Log, newest: Header, now_ns: int) -> Header | None:
+    """Return the last header before a long and recent pause of the log, if there is one.
+
+    The pause may be a jump of the clock, and a directory on this machine has no other clock. So
+    the pause counts towards the retention only after the log has gone on for a while.
+    """
+    wait_ns = newest.retention_ns // _WAIT_DIVISOR
+    last = points.last_until(log, newest, now_ns - wait_ns)
+    is_long = last and now_ns - wait_ns - last.time_ns > max(wait_ns, points.SKEW_MAX_NS)
+    return last if is_long else None
+
+
+def present_ns(log: Log, newest: Header) -> int:
+    """Return this machine's time, less its lead over the store's clock when `newest` was saved.
+
+    Unlike the time of that file, this advances while the store is full.
+    """
+    stored_ns = log.store.modified_ns(log_name(newest.sequence)) or 0
+    return time.time_ns() - max(0, newest.time_ns - stored_ns)
 
 
 def delete_before(log: Log, oldest: Snapshot, kept: tuple[Kept, ...], first: int = 1) -> None:
