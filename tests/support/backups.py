@@ -126,6 +126,18 @@ def add_snapshot(log: Log, endpoint: str, after_files: int = 0) -> None:
     log.append(replace(last, sequence=snapshot.sequence, snapshot=snapshot, time_ns=time.time_ns()))
 
 
+def fill(log: Log, client: corum.Client, snapshots: int) -> None:
+    """Give an empty store that many snapshots, and three log files with a change after each."""
+    for number in range(snapshots):
+        if number:
+            add_snapshot(log, client.endpoints[0])
+        with agent_thread(log, client.endpoints[0], heartbeat_s=WAIT_S):
+            for key in "abc":
+                client.put(f"{key}{number}", "precious")
+                wait_saved(log, client)
+            wait_proven(log)
+
+
 def wait_saved(log: Log, client: corum.Client) -> int:
     """Wait until the store holds the cluster's present revision, and return that."""
     revision = client.range("any").header.revision

@@ -19,7 +19,7 @@ from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.verify import verify
 from corum.common import progress
 from corum.stores.store import Directory
-from support.backups import add_snapshot, agent_thread, command, restore, wait_saved
+from support.backups import command, fill, restore
 from support.servers import Server
 from support.waiting import WAIT_S
 
@@ -31,13 +31,7 @@ def original(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with two snapshots, and changes after each."""
     log = Log(Directory(folder := tmp_path_factory.mktemp("store")))
     with Client(server.endpoint, timeout_s=WAIT_S) as client:
-        for number in range(2):
-            with agent_thread(log, server.endpoint, heartbeat_s=WAIT_S):
-                for key in "abc":
-                    client.put(f"{key}{number}", "precious")
-                    wait_saved(log, client)
-            if number == 0:
-                add_snapshot(log, server.endpoint)
+        fill(log, client, snapshots=2)
     return folder
 
 

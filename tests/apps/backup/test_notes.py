@@ -14,15 +14,14 @@ from corum.apps.backup.snapshot_request import REQUEST
 from corum.stores.errors import StoreUnavailable
 from corum.stores.store import Directory
 from support.backups import (
-    add_snapshot,
     agent_thread,
     cluster_keys,
     command,
     doctor_says,
+    fill,
     flip_bit,
     restore,
     wait_proven,
-    wait_saved,
 )
 from support.servers import Server
 from support.waiting import WAIT_S, until
@@ -35,13 +34,7 @@ def original(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with three snapshots, and changes after each."""
     log = Log(Directory(folder := tmp_path_factory.mktemp("store")))
     with Client(server.endpoint, timeout_s=WAIT_S) as client:
-        for number in range(3):
-            if number:
-                add_snapshot(log, server.endpoint)
-            with agent_thread(log, server.endpoint, heartbeat_s=WAIT_S):
-                for key in "ab":
-                    client.put(f"{key}{number}", "precious")
-                    wait_saved(log, client)
+        fill(log, client, snapshots=3)
     return folder
 
 

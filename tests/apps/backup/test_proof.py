@@ -15,7 +15,7 @@ import pytest
 
 from corum import Client
 from corum.apps.backup import losses, points
-from corum.apps.backup.log import HEAD, Log, log_name
+from corum.apps.backup.log import EMPTIED, HEAD, Log, log_name
 from corum.apps.backup.proof import PROOF, Condition, Proof, examine, read_proof, write_proof
 from corum.apps.backup.snapshot_request import REQUEST
 from corum.apps.backup.times import format_time
@@ -23,25 +23,27 @@ from corum.home.files import derived
 from corum.home.files.layout import Home
 from corum.home.health import promises
 from corum.home.health.overview import overview
+from corum.home.runtime.backup_agent import AgentSettings, BackupAgent
 from corum.stores.errors import StoreError, StoreUnavailable
 from corum.stores.frames import read_key
-from corum.stores.store import Directory
+from corum.stores.store import Directory, open_store
 from support import homes, servers
 from support.backups import (
     DAMAGES,
-    add_snapshot,
+    QUICK,
     agent_thread,
     cluster_keys,
     command,
     damage,
     doctor_says,
+    fill,
     flip_bit,
     restore,
     wait_proven,
     wait_saved,
 )
 from support.servers import Server
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S, beside, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -64,14 +66,7 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, Clie
         Client(member.endpoint, timeout_s=WAIT_S) as client,
     ):
         member.http("PUT", "/v2/keys/old?value=1")
-        for number in range(3):
-            if number:
-                add_snapshot(log, member.endpoint)
-            with agent_thread(log, member.endpoint, heartbeat_s=WAIT_S):
-                for key in "abc":
-                    client.put(f"{key}{number}", "precious")
-                    wait_saved(log, client)
-                wait_proven(log)
+        fill(log, client, snapshots=3)
         yield folder, client
 
 
@@ -232,6 +227,28 @@ def test_a_store_that_is_emptied_counts_as_a_gap_and_is_proven_again(
     assert "found empty" in command("backup", "verify", store).stderr
     command("backup", "acknowledge", store)
     assert not doctor_says(store)
+
+
+def test_a_home_remembers_that_its_store_was_not_empty(
+    server: Server, client: Client, store: Path, tmp_path: Path
+) -> None:
+    def first_reason(place: Path) -> str:
+        login = {"ETCDCTL_ENDPOINTS": server.endpoint}
+        agent = BackupAgent(home, AgentSettings(str(place), key_file, "", QUICK, login, {}))
+        log, running = Log(open_store(str(place), create=True), KEY), beside(agent.run)
+        try:
+            wait_proven(log)
+        finally:
+            agent.stop()
+            running.result(WAIT_S)
+        return log.head().timeline.reason
+
+    home = Home(tmp_path)
+    (key_file := tmp_path / "key").write_bytes(KEY)
+    assert first_reason(store) == "first backup"
+    shutil.rmtree(store)
+    assert first_reason(store) == EMPTIED
+    assert first_reason(tmp_path / "another") == "first backup"
 
 
 @pytest.mark.long

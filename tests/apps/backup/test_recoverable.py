@@ -141,6 +141,10 @@ def test_a_backup_with_a_key_of_its_own_passes_with_a_warning(
         pass
     passed = command("backup", "verify", tmp_path / "own", "--key-file", tmp_path / "key")
     assert "`corum recover` cannot set up a home" in passed.stderr
+    assert "`corum init --from` restores the data" in passed.stderr
+    machines = homes.Machines(tmp_path / "restored")
+    source = "--from", tmp_path / "own", "--key-file", tmp_path / "key"
+    homes.ok("init", *source, *machines.place("new"), *machines.at("new"))
 
 
 def test_verify_refuses_a_store_whose_roster_is_not_authentic(
