@@ -26,7 +26,7 @@ def on_disks(size_bytes: int, voters: int, learners: int = 0) -> Nodes:
     return Nodes(voters, learners, measure_disk=lambda: reading, recovers_space=True)
 
 
-def has_alarm(nodes: Nodes, *answers: tuple[int, bytes], seconds: int = 8) -> bool:
+def run(nodes: Nodes, *answers: tuple[int, bytes], seconds: int) -> None:
     """Let time pass, in which member 1 gets these answers from members 2, 3, ..."""
     for _ in range(seconds):
         posts, nodes[1].peers.posts = nodes[1].peers.posts, []
@@ -34,6 +34,10 @@ def has_alarm(nodes: Nodes, *answers: tuple[int, bytes], seconds: int = 8) -> bo
             if post.path == SPARE_PATH:
                 post.done(*answers[post.member - 2])
         nodes.run(1_000)
+
+
+def has_alarm(nodes: Nodes, *answers: tuple[int, bytes], seconds: int = 8) -> bool:
+    run(nodes, *answers, seconds=seconds)
     return bool(nodes.ask(1, MAINTENANCE + "Alarm")().alarms)
 
 
@@ -91,6 +95,31 @@ def test_a_silent_member_is_noticed_in_time_however_much_space_all_had(calm_s: i
     nodes, vast = on_disks(9 * GIB, 3), (200, b"%d" % (9 * GIB))
     assert not has_alarm(nodes, vast, vast, seconds=calm_s)
     assert has_alarm(nodes, SHORT, DOWN, seconds=6)
+
+
+@pytest.mark.parametrize(
+    ("own_gib", "other", "writes", "rounds"),
+    [
+        (9, AMPLE, False, 1),
+        (9, AMPLE, True, 10),
+        (0.5, AMPLE, False, 10),
+        (9, SHORT, False, 10),
+        (9, DOWN, False, 10),
+    ],
+)
+def test_a_follower_asks_rarely_while_nothing_is_written_and_all_have_much_space(
+    own_gib: float, other: tuple[int, bytes], writes: bool, rounds: int
+) -> None:
+    nodes = on_disks(int(own_gib * GIB), 3)
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=2)
+    run(nodes, AMPLE, other, seconds=4)
+    asked = 0
+    for _ in range(10):
+        if writes:
+            nodes.put(2)
+        run(nodes, AMPLE, other, seconds=1)
+        asked += any(post.path == SPARE_PATH for post in nodes[1].peers.posts)
+    assert asked == rounds
 
 
 def test_a_broken_link_between_followers_raises_no_alarm() -> None:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from corum.common.values import NS_PER_S
+from corum.common.values import GIB, NS_PER_S
 from corum.server.core.context import NodeContext
 from corum.server.core.space import Space
 from corum.server.core.stores import Stores
@@ -42,6 +42,12 @@ _DIGITS_MAX: Final = 18
 INTERVAL_NS: Final = NS_PER_S
 SILENCE_NS: Final = 5 * NS_PER_S
 """A member that does not answer counts this long as it last reported, for it may be restarting."""
+REST_NS: Final = 10 * NS_PER_S
+REST_SPARE_BYTES: Final = GIB
+"""While nothing is written and every voter has this much, a follower asks only every `REST_NS`.
+
+The leader goes on asking, so the alarm comes as soon when another program fills the disks.
+"""
 RELAXED_PERCENT: Final = 70
 """The warning of a nearly full disk is repeated once the usage has been below this."""
 _HTTP_OK: Final = 200
@@ -96,7 +102,7 @@ class DiskPoll:
         self._largest, self._largest_revision = StoreSize(), 0
         """The largest store that an asker has had, of those that this member has yet to reach."""
         self._voters: defaultdict[int, _Voter] = defaultdict(_Voter)
-        self._next_ns = self._next_bytes = self._round_bytes = 0
+        self._next_ns = self._next_bytes = self._round_bytes = self._rest_end_ns = 0
         self.task = Task(self._step, follows_entries=True)
 
     def answer(self, size_header: str) -> int | None:
@@ -164,11 +170,23 @@ class DiskPoll:
         if self._config.measure_disk is not None or self._disk.is_full or self._alarms.no_space:
             asked += [member for member in self._state.conf_state.voters if member != self._local]
         self._voters = defaultdict(_Voter, {member: self._voters[member] for member in asked})
+        if now_ns < self._rest_end_ns and self._may_rest(written):
+            asked = [self._local]
+        else:
+            self._rest_end_ns = now_ns + REST_NS
         for member in asked:
             voter = self._voters[member]
             if not voter.is_awaited:
                 voter.is_awaited, voter.keys_at_question = True, self._store.keys_total
                 self._ask(member, voter, included)
+
+    def _may_rest(self, written: int) -> bool:
+        for voter in self._voters.values():
+            is_current = voter.written_bytes == written and voter.expires_ns == UNLIMITED
+            if not is_current or voter.spare_bytes < REST_SPARE_BYTES:
+                return False
+        leader = self._state.leader
+        return leader in self._voters and not (self.decides or self._alarms.no_space)
 
     def _ask(self, member: int, voter: _Voter, included: int) -> None:
         measure, peers = self._config.measure_disk, self._ports.peers
