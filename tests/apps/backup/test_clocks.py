@@ -133,6 +133,7 @@ def test_a_store_that_fails_while_a_clock_is_ahead_keeps_its_history(
     assert (store / log_name(1)).exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last_days", "now_day", "oldest_day"),
     [
