@@ -14,8 +14,9 @@ import pytest
 from corum.client.errors import ClientError
 from corum.client.member_pages import read_page
 from corum.common.retry import Blocked
-from corum.home.files import layout
+from corum.home.files import derived, layout
 from corum.home.health import comparing
+from corum.home.health.monitor import Monitor
 from corum.home.runtime.steward import Steward
 from corum.home.trust.roster import KEY, METRICS
 from corum.telemetry.samples import Samples
@@ -75,6 +76,17 @@ def test_idle_rounds_share_one_watch(machines: Machines, steward: Steward) -> No
     before = requests()
     make_rounds(steward)
     assert requests() == before > 0
+
+
+def test_the_monitor_keeps_its_https_connections(
+    machines: Machines, steward: Steward, patch_io: pytest.MonkeyPatch
+) -> None:
+    home = machines.home("m1")
+    monitor, roster = Monitor(home, comparing.Comparer(home)), derived.own_roster(home)
+    with closing(monitor._kept):
+        assert monitor._check(roster)
+        patch_io.delattr("ssl.SSLContext.wrap_socket")
+        assert monitor._check(roster)
 
 
 def test_a_watch_that_cannot_resume_is_replaced(

@@ -183,6 +183,24 @@ class Http:
         return target(endpoint, tls=self._options.tls is not None)
 
 
+class KeptHttp:
+    """One open connection to each member, for regular requests with the same login.
+
+    A TLS handshake costs more than most pages.
+    """
+
+    def __init__(self) -> None:
+        self._members: dict[tuple[str, ...], Http] = {}
+
+    def to(self, options: Options) -> Http:
+        return self._members.setdefault(options.endpoints, Http(options, idle_max=1))
+
+    def close(self) -> None:
+        """Later requests connect again."""
+        while self._members:
+            self._members.popitem()[1].close()
+
+
 def _client_error(failure: NoAnswer) -> ClientError:
     is_timeout = isinstance(failure.failures[-1][1], TimeoutError)
     return (DeadlineExceeded if is_timeout else Unavailable)(str(failure))

@@ -10,7 +10,7 @@ from email.utils import parsedate_to_datetime
 from typing import Final
 
 from corum.client.errors import ClientError
-from corum.client.http import Http
+from corum.client.http import Http, KeptHttp
 from corum.client.options import Options, Tls, target
 from corum.common.addresses import Address, parse
 from corum.common.values import MIB, value
@@ -48,13 +48,16 @@ class Page:
         return int(shown or (given[-1] if given else 0))
 
 
-def read_page(endpoint: str, tls: Tls | None, metrics_port: int | None = None) -> Page:
+def read_page(
+    endpoint: str, tls: Tls | None, metrics_port: int | None = None, kept: KeptHttp | None = None
+) -> Page:
     """Read /metrics and /debug/vars. Parts that cannot be read stay empty."""
     url = parse(target(endpoint, tls=tls is not None))
     text = health = ""
     arguments: tuple[str, ...] = ()
     ahead_s = None
-    with suppress(*_FAILURES), closing(Http(Options(endpoint, tls=tls), idle_max=1)) as member:
+    with suppress(*_FAILURES), closing(KeptHttp()) as own:
+        member = (kept or own).to(Options(endpoint, tls=tls))
         text, date = _get(member, "/metrics")
         ahead_s = parsedate_to_datetime(date).timestamp() - time.time() if date else None
         variables = json.loads(_get(member, "/debug/vars")[0] or "{}")

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from corum.client.errors import ClientError
-from corum.client.http import Http
+from corum.client.http import Http, KeptHttp
 from corum.client.options import Options
 from corum.common.plain_text import printable
 from corum.common.presented import DAY_S, PATH, Presented, Reconnection, Record, merged
@@ -41,11 +41,13 @@ class Gathered:
     now_s: float = 0
 
 
-def gather(options: Options, endpoints: Sequence[str] | None = None) -> Gathered:
+def gather(
+    options: Options, endpoints: Sequence[str] | None = None, kept: KeptHttp | None = None
+) -> Gathered:
     """Ask each of `endpoints`, by default those of `options`. Only root gets addresses."""
     endpoints = options.endpoints if endpoints is None else endpoints
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-        answers = list(pool.map(partial(_ask, options), endpoints))
+        answers = list(pool.map(partial(_ask, options, kept), endpoints))
     rows, recording, silent = list[Presented](), list[str](), list[str]()
     for endpoint, (has_answered, found) in zip(endpoints, answers, strict=True):
         if found is not None:
@@ -56,10 +58,13 @@ def gather(options: Options, endpoints: Sequence[str] | None = None) -> Gathered
     return Gathered(tuple(merged(rows)), tuple(recording), tuple(silent), time.time())
 
 
-def _ask(options: Options, endpoint: str) -> tuple[bool, list[Presented] | None]:
+def _ask(
+    options: Options, kept: KeptHttp | None, endpoint: str
+) -> tuple[bool, list[Presented] | None]:
     """Return whether the member has answered, and its rows if it keeps a record."""
     try:
-        member, sent_s = Http(options.replace(endpoints=endpoint)), time.time()
+        options = options.replace(endpoints=endpoint)
+        member, sent_s = kept.to(options) if kept else Http(options), time.time()
         answer = member.request("GET", PATH, bytes_max=RECORD_BYTES_MAX, timeout_s=TIMEOUT_S)
         if answer.status != 200:
             return answer.status == _NOT_FOUND, None

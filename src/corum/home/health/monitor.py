@@ -10,6 +10,7 @@ from typing import Final
 
 from corum import Client
 from corum.client.errors import ClientError
+from corum.client.http import KeptHttp
 from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.witnesses import STATE_METRIC
@@ -82,6 +83,7 @@ class Monitor:
         self._home = home
         self._comparer = comparer
         self._reporter = Reporter()
+        self._kept = KeptHttp()
         self._due_s: dict[str, float] = {}
         """When to log each current breach."""
         self._lock = Lock()
@@ -111,8 +113,10 @@ class Monitor:
             try:
                 if file.wait_for_change(pause_s):
                     changed_s = time.monotonic()
+                    self._kept.close()
                 pause_s, settling_s = CHECK_S, (time.monotonic() - changed_s) / 3
                 if not self._check(file.read()):
+                    self._kept.close()  # the cause may be a connection's old certificate
                     pause_s = max(PAUSE_MIN_S, min(CHECK_S, settling_s))
             except _FAILURES as error:
                 self._report({f"the promises cannot be checked: {error}": "run corum doctor"})
@@ -126,7 +130,7 @@ class Monitor:
                 client.members()
                 serving = client
                 self._reporter.update(Manager(home, client), roster)
-            site = Site(home, roster, serving, time.time(), self._comparer.last)
+            site = Site(home, roster, serving, time.time(), self._comparer.last, self._kept)
             outcomes = promises.evaluate(site)
         self._checked = site, outcomes
         self._publish()

@@ -18,6 +18,7 @@ from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import CERTIFICATE_CRITICAL_DAYS, CERTIFICATE_WARNING_DAYS, Shell
 from corum.apps.doctor.presented import gather
 from corum.client.errors import ClientError
+from corum.client.http import KeptHttp
 from corum.client.member_pages import read_page
 from corum.client.sockets import connect_error
 from corum.common.findings import Finding
@@ -53,6 +54,8 @@ class Site:
     now_s: float
     compared: Cluster | None = None
     """The monitor's last comparison. Doctor makes its own, and other commands wait for none."""
+    kept: KeptHttp | None = None
+    """The monitor's connections."""
 
     @property
     def own(self) -> Machine:
@@ -297,7 +300,7 @@ def _certificates(site: Site) -> Iterator[Finding]:
             yield _expiring(expiry, days)
     if site.client and site.own.has_voted:
         everybody = logins.all_logins(Manager(site.home, site.client), roster)
-        presented = gather(connection(site.home, roster))
+        presented = gather(connection(site.home, roster), kept=site.kept)
         yield from in_use.findings(roster, everybody, presented.rows, site.now_s)
         yield from _without_files(everybody, roster)
         yield from renewals.check(site.client, roster, site.now_s)
@@ -397,7 +400,7 @@ def _members(site: Site) -> Iterator[Finding]:
 
 def _unconnected(site: Site, others: dict[int, Place]) -> Iterator[Finding]:
     own = site.own.place
-    page = read_page(own.client_url, site.home.connection().tls, own.metrics_port)
+    page = read_page(own.client_url, site.home.connection().tls, own.metrics_port, site.kept)
     if page.metrics is None:
         raise Blocked(f"the member {own.name} does not answer: {Service(site.home).advice()}")
     for member_id, place in others.items():
