@@ -16,7 +16,7 @@ from click.core import ParameterSource
 
 from corum.cli.corum import renew
 from corum.cli.corum.home_commands import managing, note, supplied_authority
-from corum.cli.corum.options import home_option, pem_file
+from corum.cli.corum.options import home_option, pem_file, seconds_option
 from corum.cli.corum.repeating import Plan, repeatable
 from corum.common import installation
 from corum.common.plain_text import printable, table
@@ -341,21 +341,11 @@ def authority() -> None:
     "--without", metavar="NAME", multiple=True, help="do not wait for this program or user"
 )
 @click.option("--force", is_flag=True, help="do not wait for programs: they lose their access")
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=0),
-    default=60.0,
-    show_default=True,
-    help="seconds to wait for all machines in each step",
+@seconds_option(
+    "--timeout", "timeout_s", default=60.0, help="seconds to wait for all machines in each step"
 )
-@click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(min=0),
-    default=600.0,
-    show_default=True,
-    help="seconds to wait for the folders of renewing programs",
+@seconds_option(
+    "--wait", "wait_s", default=600.0, help="seconds to wait for the folders of renewing programs"
 )
 @home_option
 def rotate(

@@ -16,7 +16,7 @@ from corum import native
 from corum.cli.corum.connection import cluster_options, connection_of, current_home, member_options
 from corum.cli.corum.home_commands import plain_errors
 from corum.cli.corum.long_help import LongHelp
-from corum.cli.corum.options import moment
+from corum.cli.corum.options import moment, seconds_option
 from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common import package
 from corum.common.system.own_process import rename_process
@@ -178,13 +178,8 @@ def _become_etcd(
 @click.option(
     "--name", metavar="NAME", help="name of the new member, for the printed start command"
 )
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=0),
-    default=600,
-    show_default=True,
-    help="seconds to wait until the new member has caught up",
+@seconds_option(
+    "--timeout", "timeout_s", default=600, help="seconds to wait until the new member has caught up"
 )
 @click.option("--dry-run", is_flag=True, help="check and print the plan, but change nothing")
 @cluster_options

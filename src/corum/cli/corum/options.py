@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +31,8 @@ home_option = click.option(
     help="directory with all files of this machine's member",
 )
 
+
+seconds_option = partial(click.option, type=click.FloatRange(min=0), show_default=True)
 
 REVISION: Final = click.IntRange(1, 2**63 - 2)
 

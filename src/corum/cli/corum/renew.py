@@ -12,6 +12,7 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.corum.home_commands import note
+from corum.cli.corum.options import seconds_option
 from corum.client.errors import ClientError
 from corum.common.plain_text import printable, table
 from corum.common.values import JsonObject
@@ -45,14 +46,7 @@ AFTER_FAILURE_S: Final = 60.0
     help="keep running, and check at this interval",
 )
 @click.option("--force", is_flag=True, help="renew the certificate even if that is not due")
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=0),
-    default=60.0,
-    show_default=True,
-    help="seconds to wait for the cluster",
-)
+@seconds_option("--timeout", "timeout_s", default=60.0, help="seconds to wait for the cluster")
 def renew(
     folder: Path, reload: str | None, every_s: float | None, force: bool, timeout_s: float
 ) -> None:
