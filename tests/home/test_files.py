@@ -5,6 +5,7 @@ import pty
 import shutil
 import ssl
 import subprocess
+import tempfile
 import time
 import zlib
 from base64 import urlsafe_b64encode
@@ -15,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.home.admin import store_check
-from corum.home.admin.roster_client import remember
+from corum.home.admin.roster_client import remember, temporary_login
 from corum.home.files import derived, env_files, layout, service
 from corum.home.files.layout import Home
 from corum.home.founding import init_and_join
@@ -277,6 +278,16 @@ def test_a_command_and_the_steward_may_write_a_home_at_once(tmp_path: Path) -> N
         steward.result(WAIT_S)
         assert home.read(layout.ROSTER) == document
         assert home.read(layout.REVOKED)
+
+
+@pytest.mark.skipif(not Path("/proc/self/fd").is_dir(), reason="needs /proc")
+def test_a_temporary_login_has_no_file_that_a_kill_could_leave_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with temporary_login("ca", "certificate", "key") as tls:
+        assert [Path(tls.key_file).read_text() for _ in range(2)] == ["key", "key"]
+        assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize(

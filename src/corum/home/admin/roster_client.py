@@ -13,7 +13,6 @@ from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
 from corum.common import retry as waiting
-from corum.common.files import write_file
 from corum.common.retry import Blocked
 from corum.common.values import value
 from corum.home.files import derived, layout
@@ -63,10 +62,7 @@ def retry(attempt: Callable[[], T], report: Callable[[str], None], timeout_s: fl
 @contextmanager
 def temporary_login(ca: str, certificate: str, key: str) -> Generator[Tls]:
     """Put PEM texts into private files until the block ends."""
-    with layout.folder_for_keys() as folder:
-        paths = [folder / name for name in ("ca.crt", "login.crt", "login.key")]
-        for path, text in zip(paths, (ca, certificate, key), strict=True):
-            write_file(path, [text.encode()])
+    with layout.files_for_keys(ca, certificate, key) as paths:
         yield Tls(ca_file=paths[0], cert_file=paths[1], key_file=paths[2])
 
 

@@ -22,7 +22,7 @@ import sys
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, TemporaryFile
 from threading import current_thread, main_thread
 from typing import Final
 
@@ -50,6 +50,7 @@ BACKUP_SAVED: Final = "backup.saved"
 REVOKED: Final = "tls/revoked.crl"
 HARDWARE: Final = "hardware.json"
 METRICS: Final = "promises.prom"
+_OPEN_FILES: Final = Path("/proc/self/fd")
 _ANCHORS: Final = {
     "ETCD_PEER_KEY_FILE": "/tls/peer.key",
     "ETCDCTL_KEY": "/tls/login.key",
@@ -203,6 +204,22 @@ def folder_for_keys() -> Generator[Path]:
                 signal.signal(number, lambda received, _: sys.exit(128 + received))
                 stack.callback(signal.signal, number, signal.SIG_DFL)
         yield Path(stack.enter_context(TemporaryDirectory(prefix="corum-keys-")))
+
+
+@contextmanager
+def files_for_keys(*texts: str) -> Generator[list[Path]]:
+    """Yield files for this process alone. With /proc they have no name, and so survive no kill."""
+    with ExitStack() as stack:
+        folder = None if _OPEN_FILES.is_dir() else stack.enter_context(folder_for_keys())
+        paths: list[Path] = []
+        for text in texts:
+            if folder:
+                write_file(path := folder / str(len(paths)), [text.encode()])
+            else:
+                file = stack.enter_context(TemporaryFile(buffering=0))
+                (path := _OPEN_FILES / str(file.fileno())).write_bytes(text.encode())
+            paths.append(path)
+        yield paths
 
 
 def lines_of(variables: Mapping[str, str]) -> bytes:
