@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cached_property, partial
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,12 @@ import corum
 from corum.common.presented import DAY_S, Presented
 from corum.home.admin import holdouts
 from corum.home.admin.logins import Login
+from corum.home.files.program_folder import ProgramFolder
 from corum.home.founding.init_and_join import first_roster
 from corum.home.health import in_use
+from corum.home.runtime.renewer import Renewer
 from corum.home.trust import certificates
+from corum.home.trust.renewals import Folder, Usage
 from corum.home.trust.roster import Issued, Place, Program
 from support.homes import Machines, ok, run
 from support.waiting import WAIT_S, beside
@@ -32,12 +36,12 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
 
 
 @contextmanager
-def repeating(call: Callable[[], None]) -> Iterator[None]:
+def repeating(call: Callable[[], object], every_s: float = 0.1) -> Iterator[None]:
     """Make a call again and again while the block runs. None may fail."""
     stop = threading.Event()
 
     def work() -> None:
-        while not stop.wait(0.1):
+        while not stop.wait(every_s):
             call()
 
     done = beside(work)
@@ -58,7 +62,11 @@ class Deployed:
         self.deliver()
         files = (self._own / file for file in ("ca.crt", "client.crt", "client.key"))
         tls = corum.Tls(**dict(zip(("ca_file", "cert_file", "key_file"), files, strict=True)))
-        self.client = corum.Client(machines.url("m1"), tls=tls)
+        self._connect = partial(corum.Client, machines.url("m1"), tls=tls)
+
+    @cached_property
+    def client(self) -> corum.Client:
+        return self._connect()
 
     def renew(self, *flags: object) -> None:
         ok("access", "add", self._name, "--output", self._made, *flags, *self._at)
@@ -68,6 +76,10 @@ class Deployed:
 
     def write(self) -> None:
         self.client.put("/app/k", "v")
+
+    def write_and_leave(self) -> None:
+        with self._connect() as client:
+            client.put("/app/k", "v")
 
 
 @pytest.mark.process
@@ -118,6 +130,53 @@ def test_a_rotation_waits_for_a_program_that_only_watches(
     ok("access", "remove", "watcher", *at)
 
 
+@pytest.mark.process
+def test_a_call_just_before_the_delivery_does_not_pause_a_rotation_but_a_late_one_does(
+    machines: Machines, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr(holdouts, "RETURN_S", 0.5)
+    patch_io.setattr(holdouts, "NEXT_CALL_S", 0.5)
+    at, app = machines.at("m1"), Deployed(machines, tmp_path, "job")
+    rotate = "authority", "rotate", "clients", *at
+    assert run(*rotate).exit_code == 3
+    app.renew()
+    app.write_and_leave()
+    with patch_io.context() as later:
+        later.setattr(holdouts, "DELIVERY_S", 0)
+        assert run(*rotate).exit_code == 3
+    app.deliver()
+    done = run(*rotate)
+    assert (done.exit_code, "job (127.0.0.1) has not returned" in done.output) == (0, True)
+    assert "job at 127.0.0.1 has presented" in run("doctor", *at).output
+    app.write_and_leave()
+    assert "job" not in run("doctor", *at).output
+    ok("access", "remove", "job", *at)
+
+
+@pytest.mark.process
+def test_renewals_do_not_hide_a_program_that_has_read_its_files_only_once(
+    machines: Machines, tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr(in_use, "DELIVERY_S", 0)
+    at, app = machines.at("m1"), Deployed(machines, tmp_path, "stale", "--renewing")
+    rotate = "authority", "rotate", "clients", *at
+    renew = partial(Renewer(ProgramFolder(tmp_path / "stale"), None, lambda _: None).run, WAIT_S)
+    time.sleep(1)  # the next certificate must end later
+    renew()
+    app.write_and_leave()
+    renew()
+    assert "that its folder has replaced" in run("doctor", *at).output
+    with repeating(renew):
+        with repeating(app.write_and_leave):
+            paused = run(*rotate)
+        assert (paused.exit_code, "stale (127.0.0.1)" in paused.output) == (3, True)
+        app.deliver()
+        app.write_and_leave()
+        ok(*rotate)
+    assert "stale" not in run("doctor", *at).output
+    ok("access", "remove", "stale", *at)
+
+
 def severities(*, ends: float, connected: float, seen: float, listed: str) -> list[str]:
     """Judge a certificate whose successor is five days old. Times are days from now."""
     now_s = time.time()
@@ -130,7 +189,9 @@ def severities(*, ends: float, connected: float, seen: float, listed: str) -> li
     roster.revoked = [own] if listed == "revoked" else []
     times = connected_s, connected_s, seen_s
     row = Presented("app", "1", "", "", ends_s - 8 * DAY_S, ends_s, "10.0.0.7", 0, *times)
-    found = in_use.findings(roster, [Login("app", "app", issued, True)], [row], now_s)
+    folder = Folder(Usage("", 1, []), new.expires_s, authority, now_s - 5 * DAY_S)
+    folders = {"app": [folder]} if listed == "renewing" else {}
+    found = in_use.findings(roster, [Login("app", "app", issued, True)], folders, [row], now_s)
     return [finding.severity for finding in found]
 
 
@@ -145,6 +206,9 @@ def severities(*, ends: float, connected: float, seen: float, listed: str) -> li
         (20, -9, 0, "revoked", ["warning"]),
         (20, -9, -9, "revoked", ["note"]),
         (-50, -56, 0, "renewing", []),
+        (2, -5.5, 0, "renewing", []),
+        (2, -4, 0, "renewing", ["warning"]),
+        (-4.5, -5.1, -5.1, "renewing", ["warning"]),
         (0.5, -0.1, 0, "renewing", ["critical"]),
     ],
 )

@@ -12,6 +12,7 @@ import pytest
 
 import corum
 from corum import errors
+from corum.home.admin import holdouts
 from corum.home.files import derived
 from corum.home.files.program_folder import ProgramFolder
 from corum.home.health import promises
@@ -19,7 +20,8 @@ from corum.home.runtime import renewer
 from corum.home.trust import certificates, keys, renewals
 from corum.home.trust.certificates import DAY_S
 from corum.home.trust.refusal import Refused
-from support.homes import Machines, ok, refused, run
+from support.homes import CORUM, Machines, ok, refused, run
+from support.kubernetes import started
 from support.waiting import beside, until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
@@ -165,6 +167,7 @@ def test_a_removal_revokes_every_renewed_certificate(machines: Machines, program
     program.renew()
     old = shutil.copytree(program.folder, machines.folder / "stolen")
     ok("access", "renew", old)
+    twin = renewer.Files.read(ProgramFolder(old))
     program.remove()
     with machines.client("m1") as client:
         until(lambda: not list(client.range(renewals.PREFIX, prefix=True)))
@@ -172,6 +175,7 @@ def test_a_removal_revokes_every_renewed_certificate(machines: Machines, program
     program.add("--admin", "--renewing")
     assert "with a new key" in program.renew()
     assert "may be revoked" in refused("access", "renew", old, "--timeout", 0)
+    assert certificates.serial_number(twin.twin) == certificates.serial_number(twin.chain)
 
 
 @pytest.mark.parametrize("misuse", ["large", "flood", "hidden"])
@@ -215,9 +219,17 @@ def test_endpoints_are_corrected_and_other_lines_stay(machines: Machines, progra
     assert env.read_text() == text
 
 
+def test_without_a_timer_the_command_keeps_running(program: Program, tmp_path: Path) -> None:
+    with started([CORUM, "access", "renew", program.folder, "--every=1"], log := tmp_path / "log"):
+        until(lambda: "is current" in log.read_text())
+        program.add("--days", 30, "--if-needed")
+        until(lambda: log.read_text().count("with a new key") == 2)
+
+
 def test_a_rotation_waits_until_each_folder_has_reloaded_and_is_one_command(
-    machines: Machines, program: Program, tmp_path: Path
+    machines: Machines, program: Program, tmp_path: Path, patch_io: pytest.MonkeyPatch
 ) -> None:
+    patch_io.setattr(holdouts, "RETURN_S", 0.5)  # no program uses these folders
     second = shutil.copytree(program.folder, tmp_path / "second")
     log, rotate = tmp_path / "log", ("authority", "rotate", "clients", *machines.at("m1"))
     reload = f"echo $CORUM_CHANGED >> {log}"

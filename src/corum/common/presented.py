@@ -15,6 +15,9 @@ RECENT_S: Final = 2 * DAY_S
 MONTH_S: Final = 35 * DAY_S
 """A client that connects monthly is never silent for this long."""
 OVERDUE: Final = 1 / 6
+TWIN_BEGINS_S: Final = 1_000_000_007
+"""Members do not record a certificate with this start. `corum access renew` connects with such a
+twin of its program's certificate, so the record shows what the program itself presents."""
 
 
 @value

@@ -44,6 +44,7 @@ class ClientCertificates:
         taken = [
             Presented(*names, *validity, host, connections, *times)
             for names, validity, host, connections, times in self._transport.take_certificates()
+            if validity[0] != presented.TWIN_BEGINS_S
         ]
         now_s = self._clock_s()
         closed = [replace(row, connections=0) if row.connections else row for row in self._rows]

@@ -3,6 +3,9 @@
 A program keeps its connections when it gets new files, so an open one proves nothing. The members
 therefore have such programs connect again: first without failing a call, and then, for those that
 only watch, by closing the connection. The next handshake shows which files the program has.
+
+A handshake soon after the new files were made proves nothing either, because they may have arrived
+just after it. The command waits for that program's next one.
 """
 
 from __future__ import annotations
@@ -17,12 +20,18 @@ from corum.common.plain_text import printable
 from corum.common.presented import RECENT_S, Presented, latest
 from corum.common.values import value
 from corum.home.admin import logins
-from corum.home.admin.roster_client import Manager, connection
+from corum.home.admin.renewals import folders_by_user
+from corum.home.admin.roster_client import Manager, Report, connection
 from corum.home.trust import certificates
+from corum.home.trust.renewals import Folder
 from corum.home.trust.roster import Issued, Program, Roster
 
 RETURN_S: Final = 12.0
 """The time that programs get for each kind of reconnection. Patroni calls every 10 s."""
+NEXT_CALL_S: Final = 65.0
+"""How long to wait for a program that keeps no connection. Many are run every minute."""
+DELIVERY_S: Final = 600
+"""The time in which new files reach a program, and it loads them."""
 POLL_S: Final = 0.5
 EXPIRY_MARGIN_S: Final = 300
 
@@ -53,6 +62,11 @@ def renews_itself(row: Presented, program: Program) -> bool:
     """The roster lists all such certificates in one entry, which outlasts them."""
     outlasting = [issued for issued in program.issued if issued.expires_s > row.expires_s]
     return issued_as(row, outlasting) is not None
+
+
+def replaced_s(program: Program, folders: Iterable[Folder]) -> float:
+    """Return when a program's newest files were made, or reported as loaded; 0 if unknown."""
+    return max([program.issued_s, *(folder.reported_s for folder in folders)])
 
 
 def of_rotation(manager: Manager, roster: Roster, without: Collection[str]) -> list[Holdout]:
@@ -98,36 +112,40 @@ def _find(manager: Manager, roster: Roster, is_old: Callable[[Presented], bool])
         is_valid = row.expires_s > asked_s + EXPIRY_MARGIN_S and not issued_as(row, roster.revoked)
         return is_valid and is_old(row)
 
-    programs = {program.user: program for program in roster.programs.values()}
+    folders, programs = folders_by_user(manager.client, roster), roster.programs.values()
+    times_s = {one.user: replaced_s(one, folders.get(one.user, ())) for one in programs}
 
-    def is_proven(row: Presented) -> bool:
-        program = programs.get(row.user)
-        if program is None or not program.issued_s or renews_itself(row, program):
-            return False
-        is_later = row.connected_s > program.issued_s and row.seen_s > asked_s - RECENT_S
-        return is_later and is_ending(row)
+    def presented_later(by_s: float) -> list[Presented]:
+        rows = [row for row in latest(inquiry.rows) if times_s.get(row.user) and is_ending(row)]
+        rows = [row for row in rows if row.seen_s > asked_s - RECENT_S]
+        return [row for row in rows if row.connected_s > times_s[row.user] + by_s]
 
-    inquiry = _Inquiry(connection(manager.home, roster), is_ending, asked_s)
-    inquiry.run(manager.report)
-    # A program that connects for each call may have got its files a moment ago.
-    inquiry.await_returns(list(filter(is_proven, latest(inquiry.rows))))
-    now = [row for row in inquiry.rows if is_ending(row) and row.connected_s >= asked_s]
-    return now + list(filter(is_proven, latest(inquiry.rows)))
+    inquiry = _Inquiry(connection(manager.home, roster), is_ending, asked_s, manager.report)
+    inquiry.reopen()
+    # A rotation goes on as soon as the last folder has reported, before its program's next call.
+    inquiry.expect([row for row in presented_later(-RETURN_S) if row.user in folders], RETURN_S)
+    inquiry.expect(presented_later(0), max(0, asked_s + NEXT_CALL_S - time.time()))
+    if not (found := inquiry.old_since() + presented_later(DELIVERY_S)):
+        inquiry.name_absent()
+    return found
 
 
 class _Inquiry:
     """Has the connections with an old certificate opened again, and follows the result."""
 
     def __init__(
-        self, options: Options, is_old: Callable[[Presented], bool], asked_s: float
+        self, options: Options, is_old: Callable[[Presented], bool], asked_s: float, report: Report
     ) -> None:
         self._options = options
         self._is_old = is_old
         self._asked_s = asked_s
+        self._report = report
+        self._expected: list[Presented] = []
         self._first = gather(options)
         self.rows = self._first.rows
 
-    def run(self, report: Callable[[str], None]) -> None:
+    def reopen(self) -> None:
+        report = self._report
         if silent := ", ".join(self._first.silent):
             report(f"Note: the programs that use {silent} are not checked, as it does not answer.")
         asked = [row for row in self.rows if row.connections and self._is_old(row)]
@@ -137,15 +155,29 @@ class _Inquiry:
         self._reconnect(asked, at_once=False)
         if staying := [row for row in asked if self._is_open(row) and not self._returns(row)]:
             self._reconnect(staying, at_once=True)
-        if absent := [row for row in asked if not self._returns(row)]:
-            report(f"Warning: {_in_words(absent)} has not reconnected, and may lack the new files.")
+
+    def expect(self, rows: Sequence[Presented], wait_s: float) -> None:
+        """Wait for the next handshake of these programs, unless one is a holdout already."""
+        if not self.old_since() and (absent := [row for row in rows if not self._returns(row)]):
+            self._report(f"Waiting up to {wait_s:.0f} s for {_in_words(absent)} to connect.")
+            self._await_returns(absent, wait_s)
+
+    def old_since(self) -> list[Presented]:
+        """Return the old certificates that were presented since the inquiry began."""
+        return [row for row in self.rows if self._is_old(row) and row.connected_s >= self._asked_s]
+
+    def name_absent(self) -> None:
+        if absent := [row for row in self._expected if not self._returns(row)]:
+            names = _in_words(absent)
+            self._report(f"Warning: {names} has not reconnected, and may lack the new files.")
 
     def _reconnect(self, asked: Sequence[Presented], *, at_once: bool) -> None:
         reconnect(self._options, self._first.recording, asked, at_once=at_once)
-        self.await_returns(asked)
+        self._await_returns(asked, RETURN_S)
 
-    def await_returns(self, asked: Sequence[Presented]) -> None:
-        endpoints, end_s = self._first.recording, time.monotonic() + RETURN_S
+    def _await_returns(self, asked: Sequence[Presented], wait_s: float) -> None:
+        self._expected += asked
+        endpoints, end_s = self._first.recording, time.monotonic() + wait_s
         while not all(map(self._is_settled, asked)) and time.monotonic() < end_s:
             time.sleep(POLL_S)
             self.rows = gather(self._options, endpoints).rows

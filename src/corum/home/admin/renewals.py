@@ -136,7 +136,7 @@ class Desk:
         ledger: Ledger,
         now_s: float,
     ) -> None:
-        program, chain, refusal = box.program, "", ""
+        program, chain, refusal, twin = box.program, "", "", ""
         secrets = manager.secrets(roster)
         revoked = {one.serial for one in roster.revoked} | revocations.in_force(manager.home)
         try:
@@ -145,6 +145,7 @@ class Desk:
                 renewals.record(ledger, request, request.usage, roster, now_s)
             else:
                 chain = renewals.issue(program, roster, secrets, request.key, now_s)
+                twin = renewals.issue(program, roster, secrets, request.key, now_s, is_twin=True)
         except Refused as error:
             doubts = self._doubts[program.user] = self._doubts.get(program.user, 0) + 1
             if isinstance(error, renewals.ClocksDiffer) and doubts <= DOUBTS_MAX:
@@ -152,7 +153,7 @@ class Desk:
             refusal = str(error)
         ledger.requests += 1
         audited = [put(issued_key(program.user), chain)] if chain else []
-        box.store(ledger, msgspec.json.encode(Answer(chain, refusal)), audited)
+        box.store(ledger, msgspec.json.encode(Answer(chain, refusal, twin)), audited)
         self._doubts.pop(program.user, None)
         if chain:
             _log.info("renewed a program's certificate", user=program.user)
@@ -259,6 +260,10 @@ def folders_of(client: Client, roster: Roster, name: str) -> list[Folder]:
     program = roster.renewing().get(name)
     ledger = ledger_of(client, program) if program else None
     return sorted(ledger.folders.values() if ledger else (), key=lambda one: one.usage.place)
+
+
+def folders_by_user(client: Client, roster: Roster) -> dict[str, list[Folder]]:
+    return {one.user: folders_of(client, roster, name) for name, one in roster.renewing().items()}
 
 
 def require_open(manager: Manager, name: str) -> None:

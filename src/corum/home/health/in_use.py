@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from corum.apps.doctor.findings import (
@@ -12,18 +12,27 @@ from corum.apps.doctor.findings import (
 from corum.apps.doctor.presented import addresses_in_words, by_certificate, end_in_words
 from corum.common.findings import Finding, Severity
 from corum.common.presented import DAY_S, MONTH_S, RECENT_S, Presented, in_use
-from corum.home.admin.holdouts import issued_as, renews_itself
+from corum.home.admin.holdouts import DELIVERY_S, issued_as, renews_itself, replaced_s
 from corum.home.admin.logins import ROOT, Login
 from corum.home.trust import certificates
+from corum.home.trust.renewals import Folder
 from corum.home.trust.roster import Program, Roster
 
 _MEANING: Final = "That was at its last connection. With those files, the program is cut off"
+_RELOAD: Final = "# Restart it, and set CORUM_RELOAD in /etc/default/corum-renew-{} on its machine."
 
 
 def findings(
-    roster: Roster, logins: Sequence[Login], rows: Sequence[Presented], now_s: float
+    roster: Roster,
+    logins: Sequence[Login],
+    folders: Mapping[str, Sequence[Folder]],
+    rows: Sequence[Presented],
+    now_s: float,
 ) -> Iterator[Finding]:
-    """Name the programs whose certificate in use ends soon, or has ended."""
+    """Name the programs whose certificate in use ends soon, or has ended.
+
+    `folders` has those of each renewing user.
+    """
     names = {login.user: login.name for login in logins}
     for group in by_certificate(in_use(rows, now_s)):
         row = max(group, key=lambda one: one.connected_s)
@@ -32,26 +41,37 @@ def findings(
             continue
         name = names[row.user]
         program = roster.programs.get(name, Program(row.user, 0, []))
-        seen_s = max(one.seen_s for one in group)
+        own = folders.get(row.user, ())
+        seen_s, new_s = max(one.seen_s for one in group), replaced_s(program, own)
         where = addresses_in_words(one.address for one in group)
         subject = f"the program {name} at {where} has presented a certificate that"
         if row.expires_s > now_s and _is_refused(row, program, roster):
-            if seen_s > now_s - MONTH_S:
-                is_current = seen_s > max(program.issued_s, now_s - RECENT_S)
+            if seen_s > now_s - MONTH_S and not (own and seen_s < new_s):
+                is_current = seen_s > max(new_s, now_s - RECENT_S)
                 severity: Severity = "warning" if is_current else "note"
                 fact = f"{subject} the cluster no longer accepts"
-                yield Finding(severity, "certificate", "", fact, f"{_MEANING}.", _steps(name, True))
+                steps = (_RELOAD.format(name),) if own else _steps(name, True)
+                yield Finding(severity, "certificate", "", fact, f"{_MEANING}.", steps)
+        elif own and row.connected_s > new_s + DELIVERY_S and _is_replaced(row, own):
+            yield Finding(
+                "critical" if row.is_overdue else "warning",
+                "certificate",
+                "",
+                f"{subject} its folder has replaced, and that {end_in_words(row, now_s)}",
+                "The program does not load its renewed files.",
+                (_RELOAD.format(name),),
+            )
         elif _is_due(row, program, now_s):
             has_successor = any(issued.expires_s > row.expires_s for issued in program.issued)
             is_near = row.expires_s < now_s + CERTIFICATE_CRITICAL_DAYS * DAY_S
-            is_proven = row.connected_s > program.issued_s and seen_s > now_s - RECENT_S
+            is_proven = row.connected_s > new_s and seen_s > now_s - RECENT_S
             yield Finding(
                 "critical" if is_near and is_proven else "warning",
                 "certificate",
                 "",
                 f"{subject} {end_in_words(row, now_s)}",
                 f"{_MEANING}{' then' if row.expires_s > now_s else ''}.",
-                _steps(name, has_successor),
+                (_RELOAD.format(name),) if own else _steps(name, has_successor),
             )
 
 
@@ -60,6 +80,10 @@ def _is_refused(row: Presented, program: Program, roster: Roster) -> bool:
     issued = issued_as(row, program.issued)
     is_retired = issued is not None and issued.authority not in trusted
     return is_retired or issued_as(row, roster.revoked) is not None
+
+
+def _is_replaced(row: Presented, folders: Sequence[Folder]) -> bool:
+    return all(row.expires_s < folder.expires_s for folder in folders)
 
 
 def _is_due(row: Presented, program: Program, now_s: float) -> bool:

@@ -27,6 +27,7 @@ from corum.common.retry import Blocked
 from corum.common.values import NS_PER_S, value
 from corum.home.admin import access, logins, saving
 from corum.home.admin.admissions import member_at
+from corum.home.admin.renewals import folders_by_user
 from corum.home.admin.roster_client import Manager, connection
 from corum.home.files import derived, env_files, layout
 from corum.home.files.ignored_settings import idle_lines
@@ -301,7 +302,8 @@ def _certificates(site: Site) -> Iterator[Finding]:
     if site.client and site.own.has_voted:
         everybody = logins.all_logins(Manager(site.home, site.client), roster)
         presented = gather(connection(site.home, roster), kept=site.kept)
-        yield from in_use.findings(roster, everybody, presented.rows, site.now_s)
+        folders = folders_by_user(site.client, roster)
+        yield from in_use.findings(roster, everybody, folders, presented.rows, site.now_s)
         yield from _without_files(everybody, roster)
         yield from renewals.check(site.client, roster, site.now_s)
 

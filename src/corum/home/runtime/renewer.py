@@ -5,6 +5,9 @@ A run has three steps, and each continues from what an interrupted run has left:
 1. It fetches what is due, and writes each part only after a connection with it has worked.
 2. It has the program load the files that have changed.
 3. It reports to the cluster what the program uses. Doctor and a rotation go by that report.
+
+It connects with a twin of the certificate, which members do not record. Otherwise its handshakes
+would hide a program that still presents an earlier certificate from the same address.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
@@ -58,6 +61,7 @@ class State:
     """The digests of the files that the program has."""
     has_reload: bool = False
     reported: str = ""
+    twin: str = ""
     format: Literal[1] = 1
 
 
@@ -67,6 +71,8 @@ class Files:
     chain: str
     key: str = field(repr=False)
     endpoints: list[str]
+    twin: str = ""
+    """A folder has none before its first renewal."""
 
     @staticmethod
     def read(folder: ProgramFolder) -> Files:
@@ -82,7 +88,7 @@ class Files:
             endpoints = list(Options(listed).endpoints)
             if any(parse(url).scheme not in ("", "https") for url in endpoints):
                 raise ValueError(f"{ENDPOINTS} must have https URLs")
-            return Files(ca, chain, key, endpoints)
+            return Files(ca, chain, key, endpoints, _twin_in(folder, key))
         except ValueError as error:
             raise Refused(
                 f"{folder.path} is not a complete folder of `corum access add`: {error}"
@@ -99,7 +105,7 @@ class Files:
     @contextmanager
     def connected(self) -> Generator[Client]:
         with (
-            temporary_login(self.ca, self.chain, self.key) as tls,
+            temporary_login(self.ca, self.twin or self.chain, self.key) as tls,
             Client.from_options(Options(self.endpoints, tls=tls)) as client,
         ):
             yield client
@@ -108,6 +114,18 @@ class Files:
         """Raises ClientError."""
         with self.connected() as client:
             client.get(renewals.NOTICE_KEY)
+
+
+def _state_in(folder: ProgramFolder) -> State | None:
+    return renewals.decoded(folder.text(STATE).encode(), State)
+
+
+def _twin_in(folder: ProgramFolder, key: str) -> str:
+    with suppress(ValueError):
+        state = _state_in(folder)
+        if state and certificates.public_key(state.twin) == keys.public_of(key):
+            return state.twin
+    return ""
 
 
 class Renewer:
@@ -123,8 +141,7 @@ class Renewer:
         """Return when the folder's certificate ends."""
         with locked(self._folder.path):
             files = Files.read(self._folder)
-            found = renewals.decoded(self._folder.text(STATE).encode(), State)
-            self._state = state = found or State(loaded=self._digests())
+            self._state = state = _state_in(self._folder) or State(loaded=self._digests())
             state.has_reload |= self._reload is not None
             if force:
                 state.key = ""
@@ -178,7 +195,8 @@ class Renewer:
             if self._is_due(old, notice, life_s):
                 new = replace(new, key=keys.new_key())
                 public = keys.public_of(new.key)
-                new.chain = _ask(client, old, Request(old.chain, time.time(), public))
+                answer = _ask(client, old, Request(old.chain, time.time(), public))
+                new.chain, new.twin = answer.certificate, answer.twin
                 _require_fit(new, old.user, notice)
         try:
             if new != old:
@@ -191,6 +209,7 @@ class Renewer:
         if new.chain != old.chain:
             folder.replace_pair(new.chain, new.key)
             self._state.key, self._state.place, self._state.life_s = new.key_id, self._place, life_s
+            self._state.twin = new.twin
             self._save()
             self._report(f"Wrote {folder.path / CERTIFICATE}, with a new key.")
         return notice
@@ -273,8 +292,8 @@ def _ledger(client: Client, files: Files) -> tuple[Ledger, int]:
     return ledger, row.mod_revision
 
 
-def _ask(client: Client, files: Files, request: Request) -> str:
-    """Return the answer's certificate. Raises Blocked, Refused, ClientError."""
+def _ask(client: Client, files: Files, request: Request) -> Answer:
+    """Raises Blocked, Refused, ClientError."""
     key, (ledger, revision) = renewals.request_key(files.user), _ledger(client, files)
     is_free = [
         mod_revision(renewals.ledger_key(files.user)) == revision,
@@ -293,13 +312,15 @@ def _ask(client: Client, files: Files, request: Request) -> str:
         raise Blocked(SILENT)
     if answer.refusal:
         raise Refused(f"the cluster refuses: {printable(answer.refusal)}")
-    return answer.certificate
+    return answer
 
 
 def _require_fit(files: Files, user: str, notice: Notice) -> None:
     is_issued = certificates.is_issued_by(files.chain, notice.newest)
     if not (is_issued and certificates.is_for(files.chain, user, keys.public_of(files.key))):
         raise Blocked("the answer is not the certificate that was asked for", pause_s=ANSWER_S)
+    if certificates.start_s(files.chain) > time.time():  # a trial with its twin would not fail
+        raise Blocked("the new certificate is not valid yet: correct the clocks", pause_s=ANSWER_S)
 
 
 def _run(command: str, changed: list[str]) -> None:

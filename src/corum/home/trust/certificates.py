@@ -98,7 +98,7 @@ class Authority:
         does no harm. Its serial number is random unless it is given.
         """
         own, key = first_of(self.chain), keys.signing(self.key)
-        times_s = max(from_s, _time_s(own, "before")), min(until_s, _time_s(own, "after"))
+        times_s = from_s or _time_s(own, "before"), min(until_s, _time_s(own, "after"))
         builder = (
             _builder(_name(name), own.subject, keys.verifying(public), times_s[0], max(times_s))
             .serial_number(serial or x509.random_serial_number())
@@ -177,6 +177,10 @@ def key_identifier(chain: str) -> str:
     """Return the hex id by which an authority's certificates name its key, or ""."""
     found = _extensions([first_of(chain)], x509.SubjectKeyIdentifier)
     return found[0].digest.hex() if found else ""
+
+
+def start_s(chain: str) -> float:
+    return _time_s(first_of(chain), "before")
 
 
 def expiry_s(chain: str) -> float:

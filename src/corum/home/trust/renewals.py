@@ -25,6 +25,7 @@ from typing import Annotated, Final, Literal, TypeVar
 import msgspec
 
 from corum.common.addresses import parse
+from corum.common.presented import TWIN_BEGINS_S
 from corum.common.values import KIB
 from corum.home.trust import certificates, keys
 from corum.home.trust import roster as rosters
@@ -154,6 +155,8 @@ class Request:
 class Answer:
     certificate: str
     refusal: str
+    twin: str = ""
+    """The same certificate with the start `TWIN_BEGINS_S`."""
 
 
 @dataclass
@@ -161,6 +164,7 @@ class Folder:
     usage: Usage
     expires_s: float
     authority: str
+    reported_s: float = 0
 
 
 @dataclass
@@ -192,13 +196,21 @@ class ClocksDiffer(Refused):
     """Another steward may have the right time."""
 
 
-def issue(program: Program, roster: Roster, secrets: Secrets, public: str, now_s: float) -> str:
+def issue(
+    program: Program,
+    roster: Roster,
+    secrets: Secrets,
+    public: str,
+    now_s: float,
+    *,
+    is_twin: bool = False,
+) -> str:
     """Return a certificate for a renewing program. Its start shows that its life is short."""
     chain = roster.trust["clients"].newest
     serial = program.serial_under(certificates.fingerprint(chain))
     until_s = now_s + program.renewal_life_s
-    authority = secrets.authority(chain)
-    return authority.issue(program.user, public, until_s, serial=serial, from_s=now_s - DAY_S)
+    authority, from_s = secrets.authority(chain), TWIN_BEGINS_S if is_twin else now_s - DAY_S
+    return authority.issue(program.user, public, until_s, serial=serial, from_s=from_s)
 
 
 def authenticated(
@@ -251,4 +263,5 @@ def record(ledger: Ledger, request: Request, usage: Usage, roster: Roster, now_s
     folders.pop(request.replaces, None)
     trusted = roster.trust["clients"].trusted
     authority = next(one for one in trusted if certificates.is_issued_by(chain, one))
-    folders[own] = Folder(usage, certificates.expiry_s(chain), certificates.fingerprint(authority))
+    end_s = certificates.expiry_s(chain)
+    folders[own] = Folder(usage, end_s, certificates.fingerprint(authority), now_s)
