@@ -146,7 +146,7 @@ def test_a_call_just_before_the_delivery_does_not_pause_a_rotation_but_a_late_on
         assert run(*rotate).exit_code == 3
     app.deliver()
     done = run(*rotate)
-    assert (done.exit_code, "job (127.0.0.1) has not returned" in done.output) == (0, True)
+    assert (done.exit_code, "job (127.0.0.1) has not reconnected" in done.output) == (0, True)
     assert "job at 127.0.0.1 has presented" in run("doctor", *at).output
     app.write_and_leave()
     assert "job" not in run("doctor", *at).output
