@@ -220,9 +220,7 @@ def test_etcd_3_4_survives_a_swap_of_its_peers_and_can_come_back(
     c.stop()
     printed("\n".join(["set -e", *way_back]), tmp_path)
     with root(a) as client, pytest.raises(ClientError, match=r"etcd 3\.4"):
-        client.auth.change_password(
-            "app", "other"
-        )  # it would wait for the member that is away
+        client.auth.change_password("app", "other")  # it would wait for the member that is away
     c.program = debians
     c.start()
     all_serve("back")
