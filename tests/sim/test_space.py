@@ -16,7 +16,7 @@ STORIES = {
     "expiry_splits_every_page": Story(
         ("leased in order",), (5 * MIB // 2,), habits=Habits(open_leases=64)
     ),
-    "slow_followers": Story(("medium",), (30 * MIB, 4 * MIB, 4 * MIB), commit_ms=(0, 900, 900)),
+    "slow_followers": Story(("long",), (30 * MIB, 4 * MIB, 4 * MIB), commit_ms=(0, 900, 900)),
     "slow_followers_hold_an_old_segment": Story(
         ("large",), (27_000 * KIB, 3_000 * KIB, 3_000 * KIB), True, (0, 900, 900), writers=3
     ),
