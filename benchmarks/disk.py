@@ -1,7 +1,7 @@
 """What corum and Go's etcd send to the disk, and how long puts take on a slow one. Needs root.
 
-    python benchmarks/disk.py                    both tables; rewrites docs/benchmarks.md
-    python benchmarks/disk.py --only quiet,rare  some rows, or `counts` or `times`; only prints
+    python benchmarks/disk.py                    all tables; rewrites docs/benchmarks.md
+    python benchmarks/disk.py --only quiet,rare  some rows, or a table such as `counts`; only prints
     python benchmarks/disk.py --page             with --only: renews those rows of the page
 
 The counts hardly depend on the load of the machine, but the times need a quiet one.
@@ -77,8 +77,16 @@ TIMES = {
     "card-list": _timed("a reboot and a list of 10,000 pods", CARD, "list", 10_000),
     "card-names": _timed("100,000 new random names", CARD, "names", 100_000),
 }
-ROWS = COUNTS | TIMES
-GROUPS = {"counts": COUNTS, "times": TIMES}
+KILLS = {
+    "kill": Row("800,000 | 390,000", partial(loads.restart, indexed=800_000, waiting=390_000)),
+}
+ROWS = COUNTS | TIMES | KILLS
+GROUPS = {"counts": COUNTS, "times": TIMES, "kills": KILLS}
+HEADS = {
+    "counts": "for | bytes | requests | syncs | bytes over etcd's",
+    "times": "disk | beside | put p99, ms | slowest put, ms | seconds",
+    "kills": "old keys | new keys | heap before the kill, MiB | start, seconds | its CPU seconds",
+}
 
 
 def measure(name: str, program: Program) -> Figures:
@@ -99,30 +107,34 @@ def cell(rounds: Rounds, figure: str) -> str:
     return f"{number(ours)} ({number(theirs)})"
 
 
+def cells(name: str, rounds: Rounds) -> list[str]:
+    if name in TIMES:
+        return [cell(rounds, figure) for figure in ("p99_ms", "max_ms", "seconds")]
+    if name in KILLS:
+        return [cell(rounds, figure) for figure in ("heap_mib", "seconds", "cpu_s")]
+    counts = [cell(rounds, figure) for figure in ("bytes", "requests", "syncs")]
+    if name.endswith("idle"):  # Go's etcd writes next to nothing
+        return [*counts, ""]
+    return [*counts, sections.spread([ours["bytes"] / go["bytes"] for go, ours in rounds], 2)]
+
+
 def tables(results: dict[str, Rounds]) -> Iterator[tuple[str, list[str]]]:
     """Yield the name and the lines of each section that has figures."""
-    counts = ["| for | bytes | requests | syncs | bytes over etcd's |", "|---|---|---|---|---|"]
-    times = ["| disk | beside | put p99, ms | slowest put, ms | seconds |", "|---|---|---|---|---|"]
-    for name, row in ROWS.items():
-        if not (rounds := results.get(name)):
-            continue
-        if name in COUNTS:
-            cells = [cell(rounds, figure) for figure in ("bytes", "requests", "syncs")]
-            ratios = [ours["bytes"] / go["bytes"] for go, ours in rounds if go["bytes"]]
-            cells.append(sections.spread(ratios, 2) if ratios else "")
-        else:
-            cells = [cell(rounds, figure) for figure in ("p99_ms", "max_ms", "seconds")]
-        (counts if name in COUNTS else times).append(f"| {' | '.join([row.title, *cells])} |")
-    for section, lines in (("disk counts", counts), ("disk times", times)):
-        if lines[2:]:
-            yield section, lines
+    for group, rows in GROUPS.items():
+        lines = [
+            f"| {' | '.join([row.title, *cells(name, results[name])])} |"
+            for name, row in rows.items()
+            if results.get(name)
+        ]
+        if lines:
+            yield f"disk {group}", [f"| {HEADS[group]} |", "|---|---|---|---|---|", *lines]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", default="counts,times", help=", ".join([*GROUPS, *ROWS]))
+    parser.add_argument("--only", default=",".join(GROUPS), help=", ".join([*GROUPS, *ROWS]))
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--page", action="store_true", help="write the page")
     parser.add_argument("--ours", type=Path, metavar="DIR", help="the commands of another corum")

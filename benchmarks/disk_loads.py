@@ -16,6 +16,7 @@ from typing import Any
 
 import home_loads
 import production_loads
+from clusters import own_mib
 from corum.pb import rpc
 from devices import Device
 from loads import HOME, IDLE
@@ -33,6 +34,8 @@ CHANGES_PER_TXN = 20
 CLOUD, CARD = (3_000, 125_000_000), (100, 20_000_000)
 """The operations and bytes per second of a cloud's standard volume, and of an SD card."""
 PROBE_GAP_S = 0.05
+SETTLING_S, HOME_SETTLING_S = 75, 180
+"""A new member commits its index after an idle minute, and a new home checks itself more often."""
 _NOISE = Random(0).randbytes(8_192)
 
 
@@ -143,6 +146,23 @@ def names(program: Program, device: Device, count: int) -> Figures:
     return each(device.counts() - before, count)
 
 
+def restart(program: Program, device: Device, indexed: int, waiting: int) -> Figures:
+    """Kill a member that has just got many new names, and time its start."""
+    rng = Random(1)
+    with running(program, device) as (_, client):
+        send(client, small_keys(indexed, rng), 100)
+    with running(program, device) as (member, client):
+        send(client, small_keys(waiting, rng), 100)
+        heap_mib = own_mib(member.pid)
+        member.kill()
+        began_s = time.monotonic()
+        member.start(START_S)
+        figures = {"seconds": time.monotonic() - began_s, "cpu_s": cpu_s(member.pid)}
+        with Client(member.endpoint) as again:
+            assert ask(again, get("/", "0", limit=1)).count == indexed + waiting
+        return figures | {"heap_mib": heap_mib}
+
+
 class Objects:
     """Pods, the nodes' leases and events, in the ratio 6 : 1 : 13."""
 
@@ -200,7 +220,7 @@ def cluster(program: Program, device: Device, words: str, seconds: float) -> Fig
             urls = production_loads.pids_by_url(stack.enter_context(members))
         if words:
             return _count_calls(device, urls, folder, f"{words} -wait -for={seconds}s")
-        time.sleep(5)
+        time.sleep(HOME_SETTLING_S if program.name == HOME else SETTLING_S)
         before = device.counts()
         time.sleep(seconds)
         return each(device.counts() - before, len(urls) * seconds)
