@@ -151,6 +151,7 @@ class SpaceSimulation:
         self._clients = Filling(cluster, self._promises, story.habits)
         self._patience_ns = RECOVERY_NS + SLOW_COMMITS * max(story.commit_ms) * NS_PER_MS
         self._lock_leases: list[int] = []
+        self._booting: set[Machine] = set()
 
     def run(self) -> None:
         """Raises Violation."""
@@ -183,8 +184,7 @@ class SpaceSimulation:
         if story.habits.leases_expire:
             self._await_expiries()
         self._phase("deleting in parts", clients.delete_in_parts())
-        if not self.world.run_until(self._has_recovered, self._patience_ns):
-            raise Violation(f"the alarm stays in an empty store: {self._promises.describe()}")
+        self._await_recovery()
         self._promises.expect_space()
         more_bytes = 2 * SEGMENT if story.holds_log else SEGMENT // 4
         self._phase("writing two more log files", clients.overwrite(more_bytes))
@@ -244,7 +244,9 @@ class SpaceSimulation:
         world = self.world
         for _ in range(self.story.restarts):
             yield self._clients.sleep(int(NS_PER_S * 20 ** world.rng.uniform(-1, 1)))
-            world.rng.choice(self.cluster.machines).crash(power=world.chance(0.5))
+            machine = world.rng.choice(self.cluster.machines)
+            machine.crash(power=world.chance(0.5))
+            self._booting.add(machine)
 
     def _take_free_space(self, share: float) -> None:
         """Let another program have this share of the free space."""
@@ -308,6 +310,21 @@ class SpaceSimulation:
             if world.now_ns > since_ns + TTL_S * NS_PER_S + self._patience_ns:
                 raise Violation(f"leases do not expire: {self._promises.describe()}")
             world.run_for(NS_PER_S // 4)
+
+    def _await_recovery(self) -> None:
+        """The alarm ends in time. That time begins again when a machine of `_restart` is back."""
+        world = self.world
+        since_ns = world.now_ns
+
+        def is_over() -> bool:
+            nonlocal since_ns
+            self._booting = {each for each in self._booting if not each.is_up}
+            since_ns = world.now_ns if self._booting else since_ns
+            return self._has_recovered() or world.now_ns > since_ns + self._patience_ns
+
+        world.run_until(is_over, PHASE_NS)
+        if not self._has_recovered():
+            raise Violation(f"the alarm stays in an empty store: {self._promises.describe()}")
 
     def _has_recovered(self) -> bool:
         leader = self.cluster.leader
