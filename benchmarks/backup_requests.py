@@ -9,7 +9,6 @@ often as it recurs. The bucket is the tests' S3 server. Prices and the size of a
 Amazon's.
 """
 
-import argparse
 import sys
 import tempfile
 import time
@@ -29,6 +28,7 @@ from corum.common.values import NS_PER_S
 from corum.stores.cloud import CloudStore
 from corum.stores.store import Directory, open_store
 from large_backup import KEY, SOURCE, Week, number_in
+from runner import Runner
 from support import buckets, servers
 from support.backups import agent_thread
 from support.waiting import until
@@ -114,10 +114,12 @@ def a_day(is_busy: bool, length_s: float) -> Counter[str]:
     return day + Counter({kind: round(at_start[kind] * listings) for kind in ("LIST", "names")})
 
 
+RUNNER = Runner(__doc__, rounds=0)
+RUNNER.option("--minutes", type=float, default=41, quick=1)
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minutes", type=float, default=41)
-    length_s = parser.parse_args().minutes * 60
+    length_s = RUNNER.parse().minutes * 60
     buckets.use_dummy_account()
     with ThreadPoolExecutor() as pool:
         days = list(pool.map(partial(a_day, length_s=length_s), (False, True)))

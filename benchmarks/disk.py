@@ -1,17 +1,10 @@
 """What corum and Go's etcd send to the disk, and how long puts take on a slow one. Needs root.
 
-    python benchmarks/disk.py                    all tables; rewrites docs/benchmarks.md
-    python benchmarks/disk.py --only quiet,rare  some rows, or a table such as `counts`; only prints
-    python benchmarks/disk.py --page             with --only: renews those rows of the page
-
 The counts hardly depend on the load of the machine, but the times need a quiet one.
 """
 
-import argparse
-import json
 import os
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -24,11 +17,12 @@ from devices import Device, enter_own_mounts, fresh_device
 from disk_loads import CARD, CLOUD
 from loads import HOME, NEWEST, OURS
 from measure import Figures
-from run import machine, programs
+from run import programs
+from runner import Runner, in_turns, listed, machine, note, positive
+from sections import Table
 from support.homes import CORUM
-from support.servers import REPOSITORY, Program
+from support.servers import Program
 
-PAGE = REPOSITORY / "docs/benchmarks.md"
 Rounds = list[tuple[Figures, Figures]]
 """The figures of Go's etcd and of corum in each round."""
 
@@ -89,12 +83,26 @@ HEADS = {
 }
 
 
-def measure(name: str, program: Program) -> Figures:
-    with fresh_device() as device:
-        figures = ROWS[name].run(program, device)
-    shown = "  ".join(f"{figure} {number(value)}" for figure, value in figures.items())
-    print(f"{name:16} {program.name:11} {shown}", flush=True)
-    return figures
+RUNNER = Runner(__doc__, "disk", rounds=0)
+RUNNER.option(
+    "--only",
+    type=listed(),
+    default=list(GROUPS),
+    quick=["names"],
+    is_free=True,
+    help=f"rows or tables: {', '.join([*GROUPS, *ROWS])}",
+)
+RUNNER.option("--rounds", type=positive, default=1, is_free=True)
+RUNNER.option("--ours", type=Path, metavar="DIR", help="the commands of another corum")
+
+
+def measure(name: str, sides: dict[str, Program], rounds: int) -> Rounds:
+    def once(side: str) -> Figures:
+        with fresh_device() as device:
+            return ROWS[name].run(sides[side], device)
+
+    results = in_turns((NEWEST, ROWS[name].side), rounds, once, f"{name}, ")
+    return list(zip(*results.values(), strict=True))
 
 
 def number(value: float) -> str:
@@ -118,33 +126,22 @@ def cells(name: str, rounds: Rounds) -> list[str]:
     return [*counts, sections.spread([ours["bytes"] / go["bytes"] for go, ours in rounds], 2)]
 
 
-def tables(results: dict[str, Rounds]) -> Iterator[tuple[str, list[str]]]:
-    """Yield the name and the lines of each section that has figures."""
-    for group, rows in GROUPS.items():
-        lines = [
-            f"| {' | '.join([row.title, *cells(name, results[name])])} |"
-            for name, row in rows.items()
-            if results.get(name)
-        ]
-        if lines:
-            yield f"disk {group}", [f"| {HEADS[group]} |", "|---|---|---|---|---|", *lines]
+def table(group: str, results: dict[str, Rounds]) -> Table:
+    heads = HEADS[group].split(" | ")
+    made = Table(heads, names=1 if group == "counts" else 2)
+    for name, row in GROUPS[group].items():
+        if name in results:
+            made.add(*row.title.split(" | "), *cells(name, results[name]))
+    return made
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", default=",".join(GROUPS), help=", ".join([*GROUPS, *ROWS]))
-    parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--page", action="store_true", help="write the page")
-    parser.add_argument("--ours", type=Path, metavar="DIR", help="the commands of another corum")
-    parser.add_argument("--data", type=Path, default=REPOSITORY / ".build/disk.json")
-    options = parser.parse_args()
-    chosen = [name for word in options.only.split(",") for name in GROUPS.get(word, [word])]
+    options = RUNNER.parse()
+    chosen = [name for word in options.only for name in GROUPS.get(word, [word])]
     if unknown := set(chosen) - set(ROWS):
-        parser.error(f"there is no row {min(unknown)}; --help names them")
+        RUNNER.error(f"there is no row {min(unknown)}; --help names them")
     if os.geteuid():
-        print("skipped the disk's benchmarks: loop devices need root")
+        note("skipped the disk's benchmarks: loop devices need root")
         return
     enter_own_mounts()
     sides = {program.name: program for program in programs([NEWEST, OURS])}
@@ -152,20 +149,9 @@ def main() -> None:
     if folder := options.ours:
         for side, command in ((OURS, "etcd"), (HOME, "corum")):
             sides[side] = Program(side, (str(folder.absolute() / command),))
-    kept: dict[str, Rounds] = json.loads(options.data.read_text()) if options.data.exists() else {}
-    for name in chosen:
-        pair = sides[NEWEST], sides[ROWS[name].side]
-        kept[name] = [
-            (measure(name, pair[0]), measure(name, pair[1])) for _ in range(options.rounds)
-        ]
-        if not options.ours:
-            options.data.write_text(json.dumps(kept, indent=1) + "\n")
-    is_published = options.page or len(sys.argv) == 1
-    for section, lines in tables(kept if is_published else {name: kept[name] for name in chosen}):
-        print("", *lines, sep="\n")
-        if is_published:
-            place = "Measured on {date}: {cpu}, Linux {kernel}.".format(**machine())
-            sections.write(PAGE, section, [*lines, "", place])
+    results = {name: measure(name, sides, options.rounds) for name in chosen}
+    tables = [table(group, results) for group in GROUPS]
+    RUNNER.report(*tables, beside=f"Linux {machine()['kernel']}")
 
 
 if __name__ == "__main__":

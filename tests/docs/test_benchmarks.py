@@ -25,12 +25,11 @@ import runner, sections
 for name in sys.argv[1:]:
     command = sections.command(sections.PAGE, name)
     script = importlib.import_module(command.script)
-    if hasattr(script, "RUNNER"):
-        runner.PACKAGE = runner.Path(sys.prefix if command.measures_wheel else "none")
-        script.RUNNER.parse(command.words)
-        assert (script.RUNNER.section, script.RUNNER.writes_page) == (name, True), command.line
-        script.RUNNER.parse([*command.words, "--quick"])
-        assert not script.RUNNER.writes_page, command.line
+    runner.PACKAGE = runner.Path(sys.prefix if command.measures_wheel else "none")
+    script.RUNNER.parse(command.words)
+    assert (script.RUNNER.section, script.RUNNER.writes_page) == (name, True), command.line
+    script.RUNNER.parse([*command.words, "--quick"])
+    assert not script.RUNNER.writes_page, command.line
 """
 SAMPLE = """## Sample
 
@@ -94,7 +93,7 @@ def test_each_section_is_written_by_the_command_above_it(runner: ModuleType) -> 
     for name in names:
         script = runner.sections.command(PAGE, name).script
         source = (FOLDER / f"{script}.py").read_text()
-        assert f'Runner(__doc__, "{name}"' in source or "sections.write(" in source, name
+        assert f'Runner(__doc__, "{name}"' in source, name
 
 
 def test_tables_are_generated_and_dated() -> None:
