@@ -26,13 +26,17 @@ def on_disks(size_bytes: int, voters: int, learners: int = 0) -> Nodes:
     return Nodes(voters, learners, measure_disk=lambda: reading, recovers_space=True)
 
 
+def answer_questions(nodes: Nodes, *answers: tuple[int, bytes]) -> None:
+    """Give member 1 these answers from members 2, 3, ..."""
+    posts, nodes[1].peers.posts = nodes[1].peers.posts, []
+    for post in posts:
+        if post.path == SPARE_PATH:
+            post.done(*answers[post.member - 2])
+
+
 def run(nodes: Nodes, *answers: tuple[int, bytes], seconds: int) -> None:
-    """Let time pass, in which member 1 gets these answers from members 2, 3, ..."""
     for _ in range(seconds):
-        posts, nodes[1].peers.posts = nodes[1].peers.posts, []
-        for post in posts:
-            if post.path == SPARE_PATH:
-                post.done(*answers[post.member - 2])
+        answer_questions(nodes, *answers)
         nodes.run(1_000)
 
 
@@ -88,6 +92,20 @@ def test_a_member_with_space_may_restart_but_not_stay_away() -> None:
     assert not has_alarm(nodes, SHORT, DOWN, seconds=3)
     assert has_alarm(nodes, SHORT, DOWN)
     assert not has_alarm(nodes, SHORT, AMPLE)
+
+
+@pytest.mark.parametrize(("written_bytes", "stops"), [(1_000, False), (MIB, True)])
+def test_writes_use_up_the_last_report_of_a_member_that_has_just_stopped(
+    written_bytes: int, stops: bool
+) -> None:
+    nodes = on_disks(GIB, 3)
+    assert not has_alarm(nodes, SHORT, (200, b"%d" % (MIB // 2)), seconds=3)
+    run(nodes, SHORT, DOWN, seconds=1)
+    for number in range(10):
+        nodes.ask(1, KV + "Put", key=b"%d" % number, value=bytes(written_bytes // 10))
+        answer_questions(nodes, SHORT, DOWN)
+        nodes.run(100)
+    assert has_alarm(nodes, SHORT, DOWN, seconds=2) == stops
 
 
 @pytest.mark.parametrize("calm_s", range(8, 12))

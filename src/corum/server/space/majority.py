@@ -82,6 +82,13 @@ def majority_limits(
     )
 
 
+def aged(spare_bytes: int, growth_bytes: int) -> int:
+    """Return what is left of a report that was not renewed, while the store has grown."""
+    if spare_bytes in (UNLIMITED, FULL):
+        return spare_bytes
+    return spare_bytes - max(growth_bytes, 0)
+
+
 def has_recovered(spare_bytes: int, used_bytes: int, sizes: Sizes) -> bool:
     """Whether the majority's spare space is enough to end the alarm, so that it does not flap."""
     return spare_bytes >= min(used_bytes // RECOVERY_PARTS, sizes.recovery_bytes_max)

@@ -19,7 +19,7 @@ from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.drive import Driver
 from corum.server.space.deletions import key_bytes
-from corum.server.space.majority import FULL, Report, majority_limits
+from corum.server.space.majority import FULL, Report, aged, majority_limits
 from corum.server.space.member import (
     DiskReading,
     OwnLimits,
@@ -41,7 +41,7 @@ _SIZE_WORDS: Final = 5
 _DIGITS_MAX: Final = 18
 INTERVAL_NS: Final = NS_PER_S
 SILENCE_NS: Final = 5 * NS_PER_S
-"""A member that does not answer counts this long as it last reported, for it may be restarting."""
+"""A member that does not answer counts this long by its last report, for it may be restarting."""
 REST_NS: Final = 10 * NS_PER_S
 REST_SPARE_BYTES: Final = GIB
 """While nothing is written and every voter has this much, a follower asks only every `REST_NS`.
@@ -60,6 +60,8 @@ class _Voter:
     def __init__(self) -> None:
         self.spare_bytes = UNLIMITED
         self.written_bytes = self.keys = self.keys_at_question = 0
+        self.answered_bytes, self.store_bytes = UNLIMITED, 0
+        """The spare space in its last answer, and the asker's size at that question."""
         self.is_awaited = False
         self.knows_question = True
         self.expires_ns = UNLIMITED
@@ -191,8 +193,8 @@ class DiskPoll:
     def _ask(self, member: int, voter: _Voter, included: int) -> None:
         measure, peers = self._config.measure_disk, self._ports.peers
         if member != self._local:
-            done = partial(self._answered, voter, included)
             size = self._size(counts_log=self.decides)
+            done = partial(self._answered, voter, included, size.total_bytes)
             numbers = size.data_bytes, size.needed_bytes, size.uncommitted_bytes, size.keys
             headers = [(SIZE_HEADER, " ".join(map(str, (self._store.revision, *numbers))))]
             peers.post(member, SPARE_PATH, headers, b"", self._config.election_ms, done, verb="GET")
@@ -225,16 +227,19 @@ class DiskPoll:
                 remedy="free space on the disk, or delete keys and compact the history",
             )
 
-    def _answered(self, voter: _Voter, included: int, status: int, body: bytes) -> None:
+    def _answered(
+        self, voter: _Voter, included: int, store_bytes: int, status: int, body: bytes
+    ) -> None:
         if status:
             voter.expires_ns, voter.knows_question = UNLIMITED, status != _HTTP_NOT_FOUND
         else:
             voter.expires_ns = min(voter.expires_ns, self._state.now_ns + SILENCE_NS)
-        spare = UNLIMITED if status == _HTTP_NOT_FOUND else voter.spare_bytes
-        if status == _HTTP_OK:
+        if status == _HTTP_NOT_FOUND:
+            voter.answered_bytes = UNLIMITED
+        elif status == _HTTP_OK:
             with suppress(ValueError):
-                spare = int(body)
-        self._record(voter, included, spare)
+                voter.answered_bytes, voter.store_bytes = int(body), store_bytes
+        self._record(voter, included, aged(voter.answered_bytes, store_bytes - voter.store_bytes))
 
     def _record(self, voter: _Voter, included: int, spare_bytes: int) -> None:
         state, usage, limits = self._state, self._usage(), self._limits
