@@ -208,9 +208,9 @@ def _deleting_bytes(usage: Usage, sizes: Sizes) -> int:
 
 def _commit_bytes(usage: Usage, sizes: Sizes) -> int:
     """Return the reserve for the pages that commits copy, and for the rows of the smallest ones."""
-    rows = min(usage.keys + usage.dead_keys, COMMIT_ROWS_MIN + FEW_KEYS)
     copies = HEADROOM_PARTS * rewrite_bytes(usage.file_bytes, 0, sizes)
-    return copies + rows * key_bytes(usage.index)
+    rows = (COMMIT_ROWS_MIN + FEW_KEYS) * key_bytes(usage.index)
+    return copies + min(rows, usage.used_bytes // HEADROOM_PARTS)  # a small store has few keys
 
 
 def _expiry_bytes(usage: Usage) -> int:
