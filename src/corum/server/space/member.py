@@ -18,7 +18,6 @@ from corum.common.values import MIB, value
 from corum.server.space.deletions import key_bytes
 from corum.server.space.sizes import (
     COMMIT_ROWS_MIN,
-    FEW_KEYS,
     PAGE_BYTES,
     REWRITE_BYTES_MIN,
     UNLIMITED,
@@ -167,7 +166,9 @@ def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Siz
     free = reading.database_bytes - usage.file_bytes
     claimed = min(reading.log_claim_bytes, max(free, 0)) if is_large else 0
     headroom = free - claimed + (0 if usage.is_pinned else usage.file_bytes - usage.used_bytes)
-    reserve = _deleting_bytes(usage, sizes) + _commit_bytes(usage, sizes)
+    reserve = _deleting_bytes(usage, sizes) + HEADROOM_PARTS * rewrite_bytes(
+        usage.file_bytes, 0, sizes
+    )
     spare = headroom - reserve - growth
     if reading.log_left_bytes is not None:
         # A short log stops writes, but not deletions. Between two compactions, these may take
@@ -204,13 +205,6 @@ def _deleting_bytes(usage: Usage, sizes: Sizes) -> int:
     deletions = deletion_reserve_bytes(usage, sizes)
     limit = usage.used_bytes * DELETING_PERCENT_MAX // 100
     return max(deletions, min(deletions + _expiry_bytes(usage), limit))
-
-
-def _commit_bytes(usage: Usage, sizes: Sizes) -> int:
-    """Return the reserve for the pages that commits copy, and for the rows of the smallest ones."""
-    copies = HEADROOM_PARTS * rewrite_bytes(usage.file_bytes, 0, sizes)
-    rows = (COMMIT_ROWS_MIN + FEW_KEYS) * key_bytes(usage.index)
-    return copies + min(rows, usage.used_bytes // HEADROOM_PARTS)  # a small store has few keys
 
 
 def _expiry_bytes(usage: Usage) -> int:
