@@ -28,6 +28,7 @@ from typing import Final
 
 from corum.client.options import FLAGS, Options
 from corum.common.files import locked, make_directories, remove_file, write_file
+from corum.common.system import OWN_DESCRIPTORS
 from corum.common.system.fs import as_owner_of
 from corum.home.files import env_files
 from corum.home.trust.refusal import Refused
@@ -50,7 +51,6 @@ BACKUP_SAVED: Final = "backup.saved"
 REVOKED: Final = "tls/revoked.crl"
 HARDWARE: Final = "hardware.json"
 METRICS: Final = "promises.prom"
-_OPEN_FILES: Final = Path("/proc/self/fd")
 _ANCHORS: Final = {
     "ETCD_PEER_KEY_FILE": "/tls/peer.key",
     "ETCDCTL_KEY": "/tls/login.key",
@@ -210,14 +210,14 @@ def folder_for_keys() -> Generator[Path]:
 def files_for_keys(*texts: str) -> Generator[list[Path]]:
     """Yield files for this process alone. With /proc they have no name, and so survive no kill."""
     with ExitStack() as stack:
-        folder = None if _OPEN_FILES.is_dir() else stack.enter_context(folder_for_keys())
+        folder = None if os.path.isdir(OWN_DESCRIPTORS) else stack.enter_context(folder_for_keys())
         paths: list[Path] = []
         for text in texts:
             if folder:
                 write_file(path := folder / str(len(paths)), [text.encode()])
             else:
                 file = stack.enter_context(TemporaryFile(buffering=0))
-                (path := _OPEN_FILES / str(file.fileno())).write_bytes(text.encode())
+                (path := Path(OWN_DESCRIPTORS, str(file.fileno()))).write_bytes(text.encode())
             paths.append(path)
         yield paths
 
