@@ -28,7 +28,7 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "space: no deletion passes beyond the budget": (
         f"{_STORY}[locks_beside_another_file]",
-        {"is None:\n        return present": "is None:\n        return Excess(1 << 30, 0, 0, 0)"},
+        {"the few\n        return present": "the few\n        return Excess(1 << 30, 0, 0, 0)"},
     ),
 }
 """By name: the run that must fail, and the texts to replace."""
