@@ -46,7 +46,7 @@ def fd(backend: LmdbBackend) -> Iterator[int]:
         device = os.fstat(file.fileno()).st_dev
         name = f"{os.major(device)}:{os.minor(device)}"
         if not any(mount[2] == name and mount[-3] in ("ext4", "xfs") for mount in mounts):
-            pytest.skip("only ext4 and XFS are paced")
+            pytest.skip("does not apply: only ext4 and XFS are paced")
         yield file.fileno()
 
 
