@@ -13,6 +13,18 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
         f"{_STORY}[slow_followers]",
         {"+ deleting, share + newest.uncommitted_bytes)": "+ deleting, 0)"},
     ),
+    "space: a member that is behind takes new keys for average ones": (
+        f"{_STORY}[slow_followers_get_costlier_keys]",
+        {"COST_TIMES_MAX: Final = 8": "COST_TIMES_MAX: Final = 0"},
+    ),
+    "space: a leader with a large disk puts off its index": (
+        f"{_STORY}[the_leader_has_not_indexed_them]",
+        {"min(headroom, reserve + majority_spare_bytes)": "headroom"},
+    ),
+    "space: the budget leaves nothing for the few keys beyond it": (
+        f"{_STORY}[slow_followers_get_long_names]",
+        {"sizes.deletion_bytes_max - later_keys * each": "sizes.deletion_bytes_max"},
+    ),
     "space: a member that is behind trusts the asker's compactions": (
         "server/upkeep/test_disk_poll.py"
         "::test_a_member_that_is_behind_counts_the_largest_size_on_its_way",

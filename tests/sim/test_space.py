@@ -5,12 +5,18 @@ from __future__ import annotations
 import pytest
 
 from corum.common.values import KIB, MIB
-from corum.sim.environment.world import Violation
 from corum.sim.space_simulation import SpaceSimulation, Story
 from corum.sim.workloads.filling import Habits
 from support.systems import needs_posix
 
 pytestmark = [pytest.mark.slow, needs_posix]
+
+
+def costlier_keys(size: int, holds_log: bool) -> Story:
+    """Leased keys follow large values, and only the leader's disk is large and quick."""
+    kinds, habits = ("large", "leased long"), Habits(open_leases=8)
+    return Story(kinds, (9 * size, size, size), holds_log, (0, 400, 400), 5, habits=habits)
+
 
 STORIES = {
     "expiry": Story(("leased long",), (5 * MIB,)),
@@ -18,6 +24,11 @@ STORIES = {
         ("leased in order",), (5 * MIB // 2,), habits=Habits(open_leases=64)
     ),
     "slow_followers": Story(("medium",), (30 * MIB, 4 * MIB, 4 * MIB), commit_ms=(0, 900, 900)),
+    "slow_followers_get_long_names": Story(
+        ("long",), (60 * MIB, 8 * MIB, 8 * MIB), commit_ms=(0, 900, 900), reserve_scale=32
+    ),
+    "slow_followers_get_costlier_keys": costlier_keys(4_000 * KIB, holds_log=False),
+    "the_leader_has_not_indexed_them": costlier_keys(2_620 * KIB, holds_log=True),
     "slow_followers_hold_an_old_segment": Story(
         ("large",), (27_000 * KIB, 3_000 * KIB, 3_000 * KIB), True, (0, 900, 900), writers=3
     ),
@@ -53,13 +64,6 @@ def test_leases_that_end_behind_a_blocked_commit_need_a_larger_disk(
     simulation = SpaceSimulation(1, story=story)
     simulation.run()
     assert enlargements(simulation) == [f"disks enlarged for {reason}"]
-
-
-def test_slow_followers_can_fill_their_disks_with_long_random_names() -> None:
-    """This is a known limit. The smallest commit copies more pages than the reserve covers."""
-    story = Story(("long",), (30 * MIB, 4 * MIB, 4 * MIB), commit_ms=(0, 900, 900))
-    with pytest.raises(Violation, match="has filled the disks"):
-        SpaceSimulation(1, story=story).run()
 
 
 def test_the_promises_about_space_hold_for_any_seed(long: bool) -> None:

@@ -65,7 +65,6 @@ CONFIG: Final = NodeConfig(
     election_ms=1_500,
     batch_operations_max=NodeConfig().batch_operations_max // SCALE,
     recovers_space=True,
-    space_sizes=REAL.divided(SCALE),
     thresholds=replace(
         DEFAULT,
         own_pending_max=DEFAULT.own_pending_max // SCALE,
@@ -97,6 +96,9 @@ class Story:
     other_share: float = 0
     """The share of the free space that another program takes for a while, after the alarm."""
     deletes_singly: bool = False
+    reserve_scale: int = SCALE
+    """The rules' constants are so many times smaller than real ones. The smallest commit does not
+    shrink with them, and needs a larger reserve if it has long names and a very slow disk."""
 
 
 def random_story(rng: Random) -> Story:
@@ -139,7 +141,7 @@ class SpaceSimulation:
         self.story = story = story or random_story(Random(seed))
         self.cluster = cluster = Cluster(
             world,
-            CONFIG,
+            replace(CONFIG, space_sizes=REAL.divided(story.reserve_scale)),
             len(story.database_bytes),
             segment_bytes=SEGMENT,
             conditions=Conditions(lmdb=True),

@@ -2,9 +2,9 @@
 
 The rules keep these invariants:
 
-- Deletions stay within the budget, so the compaction that frees their space has its reserve.
-- `FEW_KEYS` more are admitted once the budget has ended, and again after a compaction. So a
-  program can release a lock, and an operator can always go on.
+- Deletions stay within their reserve, so the compaction that frees their space has its own.
+- The budget ends before that reserve does. `FEW_KEYS` more are admitted then, and again after a
+  compaction. So a program can release a lock, and an operator can always go on.
 - The end of a leased key is never refused, because `member` reserves for it.
 """
 
@@ -21,6 +21,8 @@ KEY_BYTES: Final = 196
 UNFREED_KEYS_MAX: Final = 3 * FEW_KEYS // 2
 """A compaction renews `FEW_KEYS` only if the budget has fallen by less than the cost of so many
 keys. Otherwise a slow member has yet to free what the earlier ones wrote."""
+EXCESS_KEYS_MAX: Final = UNFREED_KEYS_MAX + FEW_KEYS
+"""So many deletions can be beyond the budget at once. The budget leaves their space."""
 PATIENCE_NS: Final = 60 * NS_PER_S
 """After this time it renews them anyway, because another program may have taken that space."""
 

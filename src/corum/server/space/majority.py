@@ -53,6 +53,7 @@ class MajorityLimits:
     """Whether the reports alone call for the alarm."""
     is_full: bool = False
     """Whether the members whose writes still fit are no majority."""
+    spare_bytes: int = UNLIMITED
     budget_bytes: int = UNLIMITED
     keys: int = 0
     """The keys of the store that `budget_bytes` is for."""
@@ -76,6 +77,7 @@ def majority_limits(
         written_bytes_max=for_writes.written_bytes_max if votes else UNLIMITED,
         is_short=votes and for_writes.spare_bytes < 0,
         is_full=votes and tightest.spare_bytes == FULL,
+        spare_bytes=tightest.spare_bytes,
         budget_bytes=tightest.spare_bytes + deletion_reserve_bytes,
         keys=tightest.keys,
         step_bytes=max(tightest.spare_bytes // SPARE_PARTS, STEP_BYTES_MIN),

@@ -6,7 +6,8 @@ Deletions and compactions write before they free anything. The rules keep these 
   that is behind reports as it will be once it has caught up.
 - What a member cannot refuse, it reserves: the end of every leased key.
 - The log's claim never lapses, so less free space never means more spare space.
-- No commit rewrites more than a quarter of the headroom, unless it is of the smallest size.
+- No commit rewrites more than a quarter of the headroom, unless it is of the smallest size. A
+  member with a larger disk takes the majority's, so that the size that it tells them is recent.
 """
 
 from __future__ import annotations
@@ -40,6 +41,9 @@ LONGER_ROW_BYTES: Final = 33
 DELETING_PERCENT_MAX: Final = 87
 """Leased keys raise the reserve to at most this share of the store. So a half-empty disk has spare
 space. The expiry of a whole store has taken up to 63 %."""
+COST_TIMES_MAX: Final = 8
+"""Small leased keys need so many times their data. If two stores differ by more, that is because
+only one was defragmented."""
 GROWTH_PARTS: Final = 250
 """Without headroom, a compaction's commit may still rewrite this fraction of the file."""
 _DAMPING_BYTES: Final = MIB // 4
@@ -146,7 +150,7 @@ def store_size(usage: Usage, sizes: Sizes, unapplied_bytes: int = 0) -> StoreSiz
 
     That is for a leader that does not tell its size. The estimate ignores compactions.
     """
-    needed = usage.used_bytes + _deleting_bytes(usage, sizes)
+    needed = _needed_bytes(usage, sizes)
     later = unapplied_bytes * (needed + _DAMPING_BYTES) // (usage.data_bytes + _DAMPING_BYTES)
     return StoreSize(usage.data_bytes, needed, _uncommitted_bytes(usage) + later, usage.keys)
 
@@ -158,9 +162,15 @@ def with_later_deletions(largest: StoreSize, newest: StoreSize, index: IndexSize
     return StoreSize(largest.data_bytes, largest.needed_bytes, uncommitted, newest.keys)
 
 
-def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Sizes) -> OwnLimits:
+def own_limits(
+    reading: DiskReading,
+    usage: Usage,
+    newest: StoreSize,
+    sizes: Sizes,
+    majority_spare_bytes: int = UNLIMITED,
+) -> OwnLimits:
     """`newest` is the store that this member will have once it has caught up."""
-    growth = _growth_bytes(usage, newest)
+    growth = _growth_bytes(usage, newest, sizes)
     # A smaller store may never need the log's next segment.
     is_large = max(usage.file_bytes, usage.used_bytes + growth) > reading.log_claim_bytes
     free = reading.database_bytes - usage.file_bytes
@@ -177,27 +187,36 @@ def own_limits(reading: DiskReading, usage: Usage, newest: StoreSize, sizes: Siz
         for_log = reading.log_left_bytes - sizes.log_reserve_bytes
         spare = min(max(spare, borrowing), max(for_log, -1))
     needed = usage.used_bytes + reserve
+    for_commits = min(headroom, reserve + majority_spare_bytes)
     return OwnLimits(
         headroom_bytes=headroom,
         reserve_bytes=reserve,
         spare_bytes=spare,
-        commit_rows_max=max(headroom // HEADROOM_PARTS // PAGE_BYTES, COMMIT_ROWS_MIN),
+        commit_rows_max=max(for_commits // HEADROOM_PARTS // PAGE_BYTES, COMMIT_ROWS_MIN),
         reuses_at_once=spare < usage.file_bytes,
         used_percent=100 * needed // (needed + max(spare, 0)),
         capacity_bytes=_capacity_bytes(reading, usage, sizes, reserve, spare),
     )
 
 
-def deletion_reserve_bytes(usage: Usage, sizes: Sizes) -> int:
-    """Return the part of the reserve that the last writes and then deletions may take."""
+def deletion_reserve_bytes(usage: Usage, sizes: Sizes, later_keys: int = 0) -> int:
+    """Return the part of the reserve that the last writes and then deletions may take.
+
+    Unless it is enough for all keys, leave out what the deletion of `later_keys` needs.
+    """
     under_way = min(usage.used_bytes // UNDER_WAY_PARTS, sizes.under_way_bytes_max)
-    return under_way + min(usage.keys * key_bytes(usage.index), sizes.deletion_bytes_max)
+    each = key_bytes(usage.index)
+    return under_way + min(usage.keys * each, sizes.deletion_bytes_max - later_keys * each)
 
 
 def rewrite_bytes(file_bytes: int, headroom_bytes: int, sizes: Sizes) -> int:
     """Return how much one commit of a compaction may rewrite."""
     wanted = max(REWRITE_BYTES_MIN, file_bytes // GROWTH_PARTS, headroom_bytes // HEADROOM_PARTS)
     return min(wanted, sizes.rewrite_bytes_max)
+
+
+def _needed_bytes(usage: Usage, sizes: Sizes) -> int:
+    return usage.used_bytes + _deleting_bytes(usage, sizes)
 
 
 def _deleting_bytes(usage: Usage, sizes: Sizes) -> int:
@@ -216,10 +235,14 @@ def _expiry_bytes(usage: Usage) -> int:
     return index.leased_bytes * TOMBSTONES_PERCENT // 100 + splits
 
 
-def _growth_bytes(usage: Usage, newest: StoreSize) -> int:
-    """Return what this member has yet to commit. Of `newest`, that is the share that it lacks."""
+def _growth_bytes(usage: Usage, newest: StoreSize, sizes: Sizes) -> int:
+    """Return what this member has yet to commit. Of `newest`, that is the share that it lacks.
+
+    That share is too small if the newest keys are the costliest, so the difference counts too.
+    """
     lacking = newest.data_bytes - usage.data_bytes
-    share = newest.needed_bytes * lacking // max(newest.data_bytes, 1)
+    difference = min(newest.needed_bytes - _needed_bytes(usage, sizes), COST_TIMES_MAX * lacking)
+    share = max(newest.needed_bytes * lacking // max(newest.data_bytes, 1), difference)
     # The asker may have compacted its deletions, but this member will write them first.
     deleting = max(usage.keys - newest.keys, 0) * key_bytes(usage.index)
     return max(_uncommitted_bytes(usage) + deleting, share + newest.uncommitted_bytes)

@@ -18,7 +18,7 @@ from corum.server.core.space import Space
 from corum.server.core.stores import Stores
 from corum.server.core.tasks import Task
 from corum.server.drive import Driver
-from corum.server.space.deletions import key_bytes
+from corum.server.space.deletions import EXCESS_KEYS_MAX, key_bytes
 from corum.server.space.majority import FULL, Report, aged, majority_limits
 from corum.server.space.member import (
     DiskReading,
@@ -159,7 +159,8 @@ class DiskPoll:
         if self._reading is None:
             return OwnLimits()
         newest = newest or self._size(counts_log=self.decides)
-        return own_limits(self._reading, self._usage(), newest, self._sizes)
+        majority = self._limits.majority
+        return own_limits(self._reading, self._usage(), newest, self._sizes, majority.spare_bytes)
 
     def _step(self, now_ns: int) -> None:
         written = self._space.written_bytes()
@@ -248,7 +249,7 @@ class DiskPoll:
         voters = state.conf_state.voters
         limits.majority = majority = majority_limits(
             [self._voters[member].report(state.now_ns) for member in voters],
-            deletion_reserve_bytes(usage, self._sizes),
+            deletion_reserve_bytes(usage, self._sizes, EXCESS_KEYS_MAX),
             votes=self._local in voters,
             decides=self.decides,
         )
