@@ -19,7 +19,7 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "space: a leader with a large disk puts off its index": (
         f"{_STORY}[the_leader_has_not_indexed_them]",
-        {"min(headroom, reserve + majority_spare_bytes)": "headroom"},
+        {"headroom - max(spare - majority_spare_bytes, 0)": "headroom"},
     ),
     "space: the budget leaves nothing for the few keys beyond it": (
         f"{_STORY}[slow_followers_get_long_names]",

@@ -73,3 +73,15 @@ def test_a_member_that_is_behind_promises_no_more_than_it_will_have() -> None:
     newest = StoreSize(level.data_bytes, level.used_bytes + deletion_reserve_bytes(level, REAL))
     later = limits(level, 200 * MIB).spare_bytes
     assert later - 32 * MIB < limits(behind, 500 * MIB, newest).spare_bytes <= later
+
+
+def test_only_a_member_with_more_space_than_the_majority_commits_sooner() -> None:
+    usage = store(100 * MIB)
+    reading, short_log = DiskReading(GIB), DiskReading(GIB, log_left_bytes=8 * MIB)
+
+    def rows(reading: DiskReading, majority_spare_bytes: int) -> int:
+        return own_limits(reading, usage, NOT_BEHIND, REAL, majority_spare_bytes).commit_rows_max
+
+    alone = own_limits(short_log, usage, NOT_BEHIND, REAL)
+    assert rows(short_log, alone.spare_bytes) == alone.commit_rows_max
+    assert rows(reading, alone.spare_bytes) < alone.commit_rows_max // 10

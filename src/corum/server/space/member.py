@@ -187,7 +187,7 @@ def own_limits(
         for_log = reading.log_left_bytes - sizes.log_reserve_bytes
         spare = min(max(spare, borrowing), max(for_log, -1))
     needed = usage.used_bytes + reserve
-    for_commits = min(headroom, reserve + majority_spare_bytes)
+    for_commits = headroom - max(spare - majority_spare_bytes, 0)
     return OwnLimits(
         headroom_bytes=headroom,
         reserve_bytes=reserve,
