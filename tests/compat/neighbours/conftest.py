@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from corum.common.files import locked
 from support.servers import REPOSITORY, Program, plain_environment
 
 PACKAGES = ("python-etcd==0.4.5", "patroni[etcd]", "psycopg2-binary", "pyOpenSSL", "pytest")
@@ -44,6 +45,12 @@ class Foreign:
 
 def install(folder: Path, packages: tuple[str, ...]) -> Path:
     """Make an environment with these packages, unless it exists."""
+    folder.parent.mkdir(exist_ok=True)
+    with locked(folder.parent):  # tests run side by side
+        return _install(folder, packages)
+
+
+def _install(folder: Path, packages: tuple[str, ...]) -> Path:
     stamp = folder / "installed"
     wanted = f"{sys.version}\n{packages}\n"
     if not stamp.exists() or stamp.read_text() != wanted:
