@@ -135,7 +135,7 @@ STEPS: Final = {
     ),
     "programs": Step(
         "the last release's own tests and examples",
-        f"make releases && {LONG} {PROGRAMS}",
+        f"make releases && {LONG} --dist=load {PROGRAMS}",
         _only("released"),
     ),
     "versions": Step("the newest Python, and the lowest dependencies", "make test-versions"),
@@ -145,7 +145,7 @@ STEPS: Final = {
         "power cuts, full disks, membership", f"{LONG} tests/processes", _only("processes")
     ),
     "compat": Step(
-        "etcd's own suite, Kubernetes, Patroni",
+        "Go's etcd, Kubernetes, Patroni",
         f"{LONG} tests/compat",
         _only("compat"),
     ),
@@ -186,19 +186,19 @@ STEPS: Final = {
         f"make last-release && CORUM_TEST_DIST=$PWD/dist {LONG} -n 4 tests/nodes",
         _only("nodes"),
         DIST,
-        lane=1,
+        stage=1,  # its clusters have priority on the CPU, and would starve other tests
     ),
-    "chaos": Step("an hour of faults", "make chaos MINUTES=60", stage=1),
+    "chaos": Step("an hour of faults", "make chaos MINUTES=60", stage=2),
     "two-sites": Step(
-        "an hour of faults with a witness", "make chaos-two-sites MINUTES=60", stage=1, lane=1
+        "an hour of faults with a witness", "make chaos-two-sites MINUTES=60", stage=2, lane=1
     ),
     "quiet": Step(
-        "long tests that need a quiet machine",
+        "etcd's own suite, which needs a quiet machine",
         f"{PYTEST} -m quiet",
         lambda folder: folder == "compat",
-        stage=2,
+        stage=3,
     ),
-    "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1", stage=2),
+    "comparison": Step("no worse than Go's etcd", "make chaos COMPARE=all SEEDS=1", stage=3),
 }
 
 

@@ -18,7 +18,13 @@ import pytest
 from support import tools
 from support.servers import REPOSITORY, plain_environment
 
-pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.long, pytest.mark.timeout(7_200)]
+pytestmark = [
+    pytest.mark.compat,
+    pytest.mark.process,
+    pytest.mark.long,
+    pytest.mark.quiet,
+    pytest.mark.timeout(7_200),
+]
 
 MODULE = "go.etcd.io/etcd/tests/v3"
 OUT = REPOSITORY / ".build/e2e"
@@ -118,7 +124,6 @@ def failed(results: dict[str, str]) -> set[str]:
     return {name for name, result in results.items() if result == "FAIL"}
 
 
-@pytest.mark.quiet
 @pytest.mark.parametrize("name", sorted(listed(TIMED)))
 def test_a_timed_test_passes_or_is_only_too_slow(name: str) -> None:
     source = build("e2e")

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(10_000)
 NOBODY = 65_534
 BUILD_S = 4_000
 HIDDEN = re.compile(r"cargo.*|rust.*|micromamba|go|node.*")
-KEPT_VARIABLES = re.compile(r"PIP_.*|SSL_.*|CARGO_(HTTP|REGISTR).*|.*_PROXY", re.IGNORECASE)
+KEPT_VARIABLES = re.compile(r"(?i)PIP_.*|SSL_.*|CARGO_(HTTP|REGISTR).*|.*_PROXY|CORUM_TEST_PORTS")
 RUSTUP_INIT = """#!/bin/sh
 mkdir -p "$RUSTUP_HOME/toolchains" "$CARGO_HOME/bin"
 ln -s "{toolchain}" "$RUSTUP_HOME/toolchains/stable"

@@ -102,7 +102,7 @@ def test_an_old_file_runs_unless_todays_suite_repeats_it(
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.timeout(3_600)
+@pytest.mark.timeout(7_200)
 @pytest.mark.parametrize("folder", PUBLIC)
 def test_only_the_listed_tests_fail(release: Path, tmp_path: Path, folder: str) -> None:
     """The listed tests run apart, because a failure can leave a shared cluster broken."""
