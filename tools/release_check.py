@@ -132,11 +132,7 @@ STEPS: Final = {
         "data of each release, and rolling upgrades",
         f"make releases && {LONG} tests/released --ignore={PROGRAMS}",
         _only("released"),
-    ),
-    "programs": Step(
-        "the last release's own tests and examples",
-        f"make releases && {LONG} --dist=load {PROGRAMS}",
-        _only("released"),
+        ignores=(PROGRAMS, "tests/released/expected_failures.md", "tests/released/moved.py"),
     ),
     "versions": Step("the newest Python, and the lowest dependencies", "make test-versions"),
     "simulator": Step("more seeds", "make sim"),
@@ -156,6 +152,11 @@ STEPS: Final = {
         "all other long tests",
         f"make releases && {LONG} {' '.join(f'--ignore=tests/{name}' for name in OWN_STEPS)}",
         lambda folder: folder not in OWN_STEPS,
+    ),
+    "programs": Step(
+        "the last release's own tests and examples",
+        f"make releases && {LONG} --dist=load {PROGRAMS}",
+        _only("released"),
     ),
     "interpreted": Step(
         "long tests that patch compiled modules",
