@@ -31,10 +31,26 @@ EDITS = (
     ("recipes/test_holds.py", "tenure.Background", "clock.Background"),
     ("support/pauses.py", "_sync.tenure", "_sync.clock"),
     ("support/pauses.py", '"_sweep"', '"run"'),
+    # internal: names that have moved, but that no import of the file names
+    ("cli/test_usage_and_top.py", "corum.cli import top", "corum.cli.corum import top"),
+    ("home/test_commands.py", "{init_and_join.INVITATION}", "corum-invitation-1:"),
+    ("home/test_files.py", "init_and_join.INVITATION", '"corum-invitation-1:"'),
+    ("home/test_files.py", "founding import store_check", "admin import store_check"),
+    # internal: the model's fakes of the backup and of certificates lack new functions
+    (
+        "home/model/history.py",
+        "newest_value=",
+        "values=lambda _: [data.values[KEY]], newest_value=",
+    ),
+    (
+        "home/model/world.py",
+        "        derived: {",
+        '        derived.stand_in: {"install": lambda *_: []},\n        derived: {',
+    ),
     # corrected: its example of a flag without effect now has one
     ("moving/test_swap.py", '"distributed-tracing"),', '""),'),
 )
-"""Each replaces one text in a file, so that the rest of a long test still runs."""
+"""Each replaces a text in a file, so that the rest of a long test still runs."""
 
 
 def expected_failures(folder: str) -> list[str]:
@@ -54,8 +70,9 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for path in (root / "tests").rglob("*.py"):
         path.write_text(moves.follow(path.read_text()))
     for file, old, new in EDITS:
-        before, after = (root / "tests" / file).read_text().split(old)
-        (root / "tests" / file).write_text(before + new + after)
+        text = (root / "tests" / file).read_text()
+        assert old in text, f"{file} lacks {old!r}"
+        (root / "tests" / file).write_text(text.replace(old, new))
     return root
 
 
