@@ -219,7 +219,7 @@ dist: ## the sdist, and the wheels, Debian packages and archives of all systems,
 	@$(PREPARE) build --group=release
 	@$(BIN)/python tools/release.py $(TARGETS:%=--target=%) $(PYTHONS:%=--python=%)
 
-release-check: dev native .build/.go $(EARLIER_ETCDS) $(COLLECTOR) ## all that a release needs beyond .ci/run; can resume; STEPS="upgrades manual"
+release-check: dev native .build/.go last-release $(EARLIER_ETCDS) $(COLLECTOR) ## all that a release needs beyond .ci/run; can resume; STEPS="upgrades manual"
 	@$(BIN)/python tools/release_check.py $(STEPS)
 
 newest: dev ## update the pinned dependencies; then run the tests and commit
