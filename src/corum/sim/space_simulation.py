@@ -34,6 +34,9 @@ SHARED_BYTES_MIN: Final = SEGMENT + 5 * MIB // 4
 that limit for volumes below 256 MiB."""
 SWITCH_BYTES: Final = 2 * SEGMENT + REQUEST_BYTES
 """The log's size while it begins a segment. The last write passes the end of the old one."""
+WRITER_BYTES: Final = 270 * KIB
+"""A disk has this for each writer, so the costliest requests under way need at most a third of it.
+More is a known limit."""
 PHASE_NS: Final = 600 * NS_PER_S
 RECOVERY_NS: Final = 10 * NS_PER_S
 """The time in which an expiry or the end of the alarm takes effect, on quick disks."""
@@ -116,7 +119,7 @@ def random_story(rng: Random) -> Story:
         database_bytes=tuple(int(size * factor) for factor in shape),
         holds_log=holds_log,
         commit_ms=(0, slow_ms, rng.choice((0, slow_ms, slow_ms)))[: len(shape)],
-        writers=rng.randint(1, 6),
+        writers=min(rng.randint(1, 6), size // WRITER_BYTES),
         pause_ms=rng.choice((10, 20, 50)),
         habits=Habits(rng.random() < 0.6, rng.choice((1, 8, 64)), rng.random() < 0.8),
         overwrites_first=rng.random() < 0.15,
@@ -247,7 +250,9 @@ class SpaceSimulation:
         for _ in range(self.story.restarts):
             yield self._clients.sleep(int(NS_PER_S * 20 ** world.rng.uniform(-1, 1)))
             machine = world.rng.choice(self.cluster.machines)
-            machine.crash(power=world.chance(0.5))
+            if power := world.chance(0.5):
+                self._promises.lost_power(machine, CONFIG.election_ms * NS_PER_MS)
+            machine.crash(power=power)
             self._booting.add(machine)
 
     def _take_free_space(self, share: float) -> None:

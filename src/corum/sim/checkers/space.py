@@ -32,6 +32,7 @@ class SpacePromises:
         """The most that the store has taken since `expect_space`."""
         self._logs: dict[Machine, tuple[int, int]] = {}
         """The size of each log, and when it was last so large. It falls after `ALARM_END_NS`."""
+        self._unheard_until_ns: dict[Machine, int] = {}
 
     def watch(self, relieve: Callable[[Machine], bool]) -> Process:
         """No majority fills up through the cluster's own writes.
@@ -65,6 +66,10 @@ class SpacePromises:
         """Promise nothing until the members can have noticed that their disks have changed."""
         self._excused_until_ns = max(self._excused_until_ns, self._world.now_ns + duration_ns)
 
+    def lost_power(self, machine: Machine, timeout_ns: int) -> None:
+        """A known limit: until a lost question has timed out, all writes count against its disk."""
+        self._unheard_until_ns[machine] = self._world.now_ns + timeout_ns + ALARM_END_NS
+
     @property
     def _is_excused(self) -> bool:
         return self._world.now_ns < self._excused_until_ns
@@ -90,7 +95,8 @@ class SpacePromises:
         needed = FIXED_BYTES + 2 * self._peak_bytes
         if volume.holds_log:
             needed += log_bytes + volume.segment_bytes
-        return machine.is_up and needed <= volume.size_bytes
+        is_heard = machine.is_up and self._world.now_ns >= self._unheard_until_ns.get(machine, 0)
+        return is_heard and needed <= volume.size_bytes
 
     def describe(self) -> str:
         return "; ".join(map(_describe, self._cluster.up))
