@@ -1,7 +1,8 @@
 """Every system call between an entry and the disk fails once, in a real member.
 
-Whatever the member does about it, the next start finds every acknowledged write, once. `GROUPS` is
-the table of disk_errors.md.
+A commit that finds no space keeps failing until the alarm, which comes with the next round of
+reports. Whatever the member does about it, the next start finds every acknowledged write, once.
+`GROUPS` is the table of disk_errors.md.
 """
 
 from __future__ import annotations
@@ -223,12 +224,14 @@ def test_a_failed_system_call_loses_no_data(
         for _ in range(before):
             assert writes.put(client, value, WAIT_S)
         seen = len(server.log())
-        failing = Failing(case.call, case.files(server), error, tmp_path / "trace")
+        lasts = error != IO_ERROR and ALARM in case.no_space
+        failing = Failing(case.call, case.files(server), error, tmp_path / "trace", always=lasts)
         with failing.attached(server.pid):
             # A put can also time out because the machine is slow.
             until(lambda: (writes.put(client, value), failing.count)[1], complaint="no such call")
             for _ in range(2):
                 _ = server.alive() and writes.put(client)
+            until(lambda: not lasts or outcome(server, seen) != GOES_ON)
         if error == IO_ERROR and case.io_error == STOPS:  # it is healthy until its worker reports
             server.wait()
         until(lambda: outcome(server, seen) in (STOPS, ALARM) or server.healthy())
