@@ -306,7 +306,8 @@ def test_patroni_moves_in_with_its_certificate_and_outlasts_rotations_and_restar
     foreign = Foreign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
     ca = OldAuthority(reader.new)
     key = new_key()
-    chain = ca.signer.issue("patroni", public_of(key), time.time() + 86_400, ["127.0.0.1"])
+    ends_s = time.time() + 365 * 86_400
+    chain = ca.signer.issue("patroni", public_of(key), ends_s, ["127.0.0.1"])
     hand_out({"ca.crt": ca.signer.chain, "client.crt": chain, "client.key": key})
     tls = {"cacert": f"{base}/ca.crt", "cert": f"{base}/client.crt", "key": f"{base}/client.key"}
     start_with_passwords(reader, go_program, tls)
