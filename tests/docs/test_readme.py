@@ -64,9 +64,11 @@ def test_the_python_snippets_run() -> None:
 def test_a_program_gets_a_folder_that_renews_itself(site: Site) -> None:
     """The site has no /etc of its own, no timers, and no user but root."""
     site.run("m1", "corum init --address 10.0.0.1")
+    folder = "/var/lib/etcd/programs/app"  # each machine has its own
     on_site = {
-        "/etc/corum/app": "corum/app",
+        "/etc/corum/app": folder,
         "app:": "root:",
-        "systemctl enable --now corum-renew@app.timer": "corum access renew --force corum/app",
+        "runuser -u app -- ": "",
+        "systemctl enable --now corum-renew@app.timer": f"corum access renew --force {folder}",
     }
     assert "with a new key" in site.follow("../../README.md#Give a program access", None, on_site)

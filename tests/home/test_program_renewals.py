@@ -76,6 +76,15 @@ def program(machines: Machines) -> Iterator[Program]:
     made.remove("--if-needed")
 
 
+def test_a_new_folder_can_be_reached_by_its_user_and_says_how_it_renews(
+    machines: Machines, program: Program
+) -> None:
+    program.folder = machines.folder / "missing/parent" / program.name
+    assert f"corum access renew {program.folder} --every" in program.add()
+    assert program.folder.stat().st_mode & 0o077 == 0
+    assert program.folder.parent.stat().st_mode & 0o001
+
+
 def test_a_folder_gets_a_key_of_its_own_and_keeps_its_rights_and_life(
     machines: Machines, program: Program
 ) -> None:

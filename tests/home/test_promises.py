@@ -270,3 +270,15 @@ def test_doctor_without_the_right_to_read_the_home_advises_sudo(
     found = rules.examine(silent, Shell({}, ()))
     [advice] = checkup.without_home(found, silent, has_endpoints=False)
     assert advice.next_steps == ("sudo corum doctor",)
+
+
+def test_doctor_on_a_machine_without_a_member_says_where_it_has_asked(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
+    patch_io.setattr(layout, "DEFAULT", tmp_path / "none")
+    silent = Cluster((), (Answer("127.0.0.1:2379", None, (), Page(), "connection refused"),))
+    found = rules.examine(silent, Shell({}, ()))
+    for has_endpoints in (False, True):
+        advice = checkup.without_home(found, silent, has_endpoints=has_endpoints)
+        [steps] = [one.next_steps for one in advice if one.topic == "recovery"]
+        assert ("only this machine" in steps[0]) != has_endpoints

@@ -127,8 +127,7 @@ def add(
         click.echo(f"{name} logs in as the user {user} with {means}.")
         click.echo(f"Its permissions: {', '.join(after.permissions) or 'none'}.")
         if has_files:
-            page = installation.page(USAGE_PAGE)
-            click.echo(f"For Python, Patroni and kube-apiserver, see {page}")
+            _explain_folder(folder, is_renewing=bool(life_s))
         if "" in (*prefix, *read_prefix):
             note("Warning: an empty prefix opens all keys. If a variable was unset, add it again.")
     return {
@@ -138,6 +137,13 @@ def add(
         "permissions": after.permissions,
         "output": str(folder) if has_files else None,
     }
+
+
+def _explain_folder(folder: Path, *, is_renewing: bool) -> None:
+    click.echo("The folder needs the same path on the program's machine; --output chooses it.")
+    if is_renewing:
+        click.echo(f"To renew it there, run `{renew.command_for(folder)}`.")
+    click.echo(f"For Python, Patroni and kube-apiserver, see {installation.page(USAGE_PAGE)}")
 
 
 @access.command("list")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from datetime import UTC, datetime
 from functools import partial
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from corum.home.admin.roster_client import Manager
 
 DAY_S: Final = 86_400
+TIMER_FOLDERS: Final = Path("/etc/corum")
 AFTER_FAILURE_S: Final = 60.0
 """Each refusal counts against the requests that all folders of the program may send."""
 
@@ -83,6 +85,13 @@ def renew(
             return
         is_news = force = False
         time.sleep(every_s)
+
+
+def command_for(folder: Path) -> str:
+    """Return the command that keeps a folder current from now on."""
+    if folder.parent == TIMER_FOLDERS:
+        return shlex.join(["systemctl", "enable", "--now", f"corum-renew@{folder.name}.timer"])
+    return shlex.join(["corum", "access", "renew", str(folder), "--every", "120"])
 
 
 def _minute(time_s: float) -> str:

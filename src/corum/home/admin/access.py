@@ -163,6 +163,7 @@ def add(
     if not (nearest.is_dir() and os.access(nearest, os.W_OK)):
         raise Refused(f"cannot write into {nearest}: give another --output")
     user, key = enrol(manager, name, permissions, common_name), keys.new_key()
+    make_directories(output.parent, 0o755)  # the program's user must reach its folder
     make_directories(output)
 
     def issue(roster: Roster, secrets: Secrets) -> dict[str, str]:

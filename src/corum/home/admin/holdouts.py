@@ -169,7 +169,8 @@ class _Inquiry:
     def name_absent(self) -> None:
         if absent := [row for row in self._expected if not self._returns(row)]:
             names = _in_words(absent)
-            self._report(f"Warning: {names} has not reconnected, and may lack the new files.")
+            doubt = "so it is unknown whether it uses the new files"
+            self._report(f"Warning: {names} has not reconnected, {doubt}.")
 
     def _reconnect(self, asked: Sequence[Presented], *, at_once: bool) -> None:
         reconnect(self._options, self._first.recording, asked, at_once=at_once)

@@ -131,8 +131,9 @@ def require_unused(home: Home) -> None:
     is_used = any(map(home.has, (layout.SETTINGS, layout.ROSTER, layout.DATA)))
     if is_used and not home.has(layout.FOUNDING):
         raise Refused(
-            f"{home.path} has been used, and a new cluster needs an unused home. To start its "
-            "member, run `corum member run`. If its cluster has lost the quorum, run "
+            f"{home.path} has been used, and a new cluster needs an unused home. If its member "
+            "does not run, start it with `systemctl start corum`, or without that service with "
+            "`corum member run`. If its cluster has lost the quorum, run "
             "`corum recover`. To repeat `corum init` from a tool, add --if-needed"
         )
 

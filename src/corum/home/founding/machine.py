@@ -153,5 +153,7 @@ def _require_free(place: Place, ports: range | tuple[int, ...]) -> None:
                 raise Refused(f"port {port} of {host} is in use: {remedy}") from None
             if error.errno == errno.EACCES:
                 raise Refused(f"this user may not open port {port}: give another --port") from None
-            reason = "is not an address of this machine"
-            raise Refused(f"{host} {reason} ({error.strerror})") from None
+            raise Refused(
+                f"{host} is not an address of this machine ({error.strerror}): give one of its "
+                "own. A joining machine needs a new invitation for that"
+            ) from None

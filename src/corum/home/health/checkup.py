@@ -82,6 +82,8 @@ def without_home(found: list[Finding], cluster: Cluster, *, has_endpoints: bool)
         fact = f"this user may not read {layout.DEFAULT}, and no member answers without its files"
         meaning = "The cluster was not examined, and may be healthy."
         return [Finding("critical", "login", "", fact, meaning, ("sudo corum doctor",))]
+    if not has_endpoints and not cluster.statuses:
+        found = [_asked_only_here(one) if one.topic == "recovery" else one for one in found]
     pages = [answer.metrics for answer in cluster.answers if HOME_BREACHES in answer.metrics]
     if not pages:
         return found
@@ -95,3 +97,8 @@ def without_home(found: list[Finding], cluster: Cluster, *, has_endpoints: bool)
             fact = f"the members report problems with: {printable(', '.join(names))}"
             own.append(Finding(severity, "promises", "", fact, "They check each minute.", steps))
     return worst_first([*found, *own])
+
+
+def _asked_only_here(finding: Finding) -> Finding:
+    hint = "# Doctor has asked only this machine. If no member belongs here, give --endpoints."
+    return replace(finding, next_steps=(hint, *finding.next_steps))

@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shlex
 import socket
 import subprocess
 import time
@@ -165,15 +166,16 @@ class Renewer:
             yield
         except (errors.AUTH_PERMISSION_DENIED, errors.USER_NOT_FOUND):
             raise Refused(
-                f"{printable(files.user)} may not renew: it was removed, was added without "
-                f"--renewing, or has misused its key for requests; {advice}"
+                f"{printable(files.user)} may not renew. If it was added without --renewing, run "
+                "`corum access add NAME --renewing` on a voter. Otherwise it was removed, or is "
+                f"blocked for an hour because it has misused its requests; {advice}"
             ) from None
         except _Rejected as error:
             has_expired = certificates.expiry_s(files.chain) <= time.time()
             cause = "has expired" if has_expired else "may be revoked, or have missed a rotation"
             raise Refused(
-                f"{error}. The certificate {cause}. For new files, run `corum access add NAME` on "
-                "a voter"
+                f"{error}. The certificate {cause}. For new files, run `corum access add NAME "
+                f"--output {shlex.quote(str(self._folder.path))}` on a voter, and copy that folder"
             ) from None
 
     # ---- step 1
