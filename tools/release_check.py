@@ -90,6 +90,7 @@ READ_BY: Final = {
     ".github/*": (),
     "benchmarks/*.py": (),
     "benchmarks/*.json": (),
+    "tests/sim/catching_seeds.json": (),  # only says which seed to try first
     "Containerfile": ("install", "nodes"),
     "deploy/compose.yaml": ("nodes",),
     "deploy/corum/*": ("deploy", "nodes"),
