@@ -22,7 +22,8 @@ FOR_TESTS: dict[str, tuple[str, dict[str, str]]] = {
         {"headroom - max(spare - majority_spare_bytes, 0)": "headroom"},
     ),
     "space: the budget leaves nothing for the few keys beyond it": (
-        f"{_STORY}[slow_followers_get_long_names]",
+        "server/core/test_deletion_budget.py"
+        "::test_the_few_keys_stay_within_the_reserve_for_deletions",
         {"sizes.deletion_bytes_max - later_keys * each": "sizes.deletion_bytes_max"},
     ),
     "space: a member that is behind trusts the asker's compactions": (

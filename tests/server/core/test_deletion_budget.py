@@ -16,7 +16,7 @@ from corum.server.core.deletion_budget import TOO_LARGE
 from corum.server.policies import KV, LEASE, MAINTENANCE
 from corum.server.space.deletions import KEY_BYTES
 from corum.server.space.member import DiskReading
-from corum.server.space.sizes import FEW_KEYS
+from corum.server.space.sizes import FEW_KEYS, Sizes
 from server.services.members import run_for
 from support.build import delete, op, put
 from support.lone_member import Member
@@ -125,6 +125,17 @@ def test_compactions_renew_the_few_keys_only_once_they_have_freed_space() -> Non
     assert answers == [FEW_KEYS, FEW_KEYS, TOO_LARGE]
     run_for(member, 2_000)
     assert member.delete(2 * FEW_KEYS, 3 * FEW_KEYS) == FEW_KEYS
+
+
+@pytest.mark.slow
+def test_the_few_keys_stay_within_the_reserve_for_deletions() -> None:
+    """Otherwise a slow member, which has finished no compaction, has no space for one."""
+    member = Filled(space_sizes=Sizes(deletion_bytes_max=FITTING * KEY_BYTES))
+    for _ in range(3):
+        while member.delete(KEYS - member.keys, KEYS - member.keys + 10) == 10:
+            pass
+        member.ask(KV + "Compact", revision=member.node.stores.kv.revision)
+    assert FITTING - FEW_KEYS < KEYS - member.keys <= FITTING
 
 
 def test_keys_that_are_written_after_a_refusal_do_not_add_to_the_few() -> None:
