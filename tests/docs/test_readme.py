@@ -67,6 +67,7 @@ def test_a_program_gets_a_folder_that_renews_itself(site: Site) -> None:
     folder = "/var/lib/etcd/programs/app"  # each machine has its own
     on_site = {
         "/etc/corum/app": folder,
+        "755 /etc/corum": "755 /var/lib/etcd/programs",
         "app:": "root:",
         "runuser -u app -- ": "",
         "systemctl enable --now corum-renew@app.timer": f"corum access renew --force {folder}",

@@ -12,6 +12,7 @@ import pytest
 
 import corum
 from corum import errors
+from corum.cli.corum import renew
 from corum.home.admin import holdouts
 from corum.home.files import derived
 from corum.home.files.program_folder import ProgramFolder
@@ -82,7 +83,9 @@ def test_a_new_folder_can_be_reached_by_its_user_and_says_how_it_renews(
     program.folder = machines.folder / "missing/parent" / program.name
     assert f"corum access renew {program.folder} --every" in program.add()
     assert program.folder.stat().st_mode & 0o077 == 0
-    assert program.folder.parent.stat().st_mode & 0o001
+    (public := machines.folder / "public").mkdir(0o755)
+    assert program.folder.parent.stat().st_mode == public.stat().st_mode
+    assert renew.command_for(Path("/etc/corum/app")).endswith("--now corum-renew@app.timer")
 
 
 def test_a_folder_gets_a_key_of_its_own_and_keeps_its_rights_and_life(
@@ -183,7 +186,8 @@ def test_a_removal_revokes_every_renewed_certificate(machines: Machines, program
         assert not [role for role in client.auth.roles() if program.name in role]
     program.add("--admin", "--renewing")
     assert "with a new key" in program.renew()
-    assert "may be revoked" in refused("access", "renew", old, "--timeout", 0)
+    advice = refused("access", "renew", old, "--timeout", 0)
+    assert all(words in advice for words in ("may be revoked", f"--output {old}", "chown -R"))
     assert certificates.serial_number(twin.twin) == certificates.serial_number(twin.chain)
 
 

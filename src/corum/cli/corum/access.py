@@ -140,7 +140,7 @@ def add(
 
 
 def _explain_folder(folder: Path, *, is_renewing: bool) -> None:
-    click.echo("The folder needs the same path on the program's machine; --output chooses it.")
+    click.echo("Its file env has this path. Keep the path on the program's machine, or edit env.")
     if is_renewing:
         click.echo(f"To renew it there, run `{renew.command_for(folder)}`.")
     click.echo(f"For Python, Patroni and kube-apiserver, see {installation.page(USAGE_PAGE)}")

@@ -64,7 +64,12 @@ def _overdue(name: str, ledger: Ledger, folder: Folder, roster: Roster, now_s: f
     steps = [f"# On {host}, this says why: journalctl -u corum-renew@{name}"]
     if left_s <= 0:
         end = "is no longer valid"
-        steps = [f"corum access add {name}", f"# Copy the new folder to {host}."]
+        # The program has reported the path, so no command for root may write there.
+        steps = [
+            f"corum access add {name}",
+            f"# Copy the new folder to {path} on {host}.",
+            "# There, chown -R it to the program's user, and correct the paths in its file env.",
+        ]
     removal = f"corum access remove {name}"
     is_alone = all(ledger.is_overdue(other, roster, now_s) for other in ledger.folders.values())
     urgent_s = min(CERTIFICATE_CRITICAL_DAYS * DAY_S, OVERDUE / 2 * folder.usage.life_s)

@@ -167,15 +167,17 @@ class Renewer:
         except (errors.AUTH_PERMISSION_DENIED, errors.USER_NOT_FOUND):
             raise Refused(
                 f"{printable(files.user)} may not renew. If it was added without --renewing, run "
-                "`corum access add NAME --renewing` on a voter. Otherwise it was removed, or is "
-                f"blocked for an hour because it has misused its requests; {advice}"
+                "`corum access add NAME --renewing` on a voter, delete the folder that this "
+                "writes, and try again here. Otherwise it was removed, or is blocked for an hour "
+                f"because it has misused its requests; {advice}"
             ) from None
         except _Rejected as error:
             has_expired = certificates.expiry_s(files.chain) <= time.time()
             cause = "has expired" if has_expired else "may be revoked, or have missed a rotation"
             raise Refused(
                 f"{error}. The certificate {cause}. For new files, run `corum access add NAME "
-                f"--output {shlex.quote(str(self._folder.path))}` on a voter, and copy that folder"
+                f"--output {shlex.quote(str(self._folder.path))}` on a voter, copy that folder "
+                "here, and `chown -R` it to the program's user"
             ) from None
 
     # ---- step 1
