@@ -28,6 +28,7 @@ EDITS = (
     # internal: patches of modules that were renamed, or whose pauses are in the client's clock
     ("client/test_hanging_members.py", "_sync.watches.", "_sync.watch_multiplexer."),
     ("client/test_hanging_members.py", "_async.watches.", "_async.watch_multiplexer."),
+    ("cli/recover/test_given.py", '"corum.repair.machine.', '"corum.repair.recover.machine.'),
     ("recipes/test_holds.py", "tenure.Background", "clock.Background"),
     ("support/pauses.py", "_sync.tenure", "_sync.clock"),
     ("support/pauses.py", '"_sweep"', '"run"'),
@@ -46,6 +47,15 @@ EDITS = (
         "home/model/world.py",
         "        derived: {",
         '        derived.stand_in: {"install": lambda *_: []},\n        derived: {',
+    ),
+    # corrected: doctor warns of a certificate in use until its client has presented a new one
+    (
+        "apps/doctor/test_advice.py",
+        'clients.issue(f"user-{user}", user)\n',
+        'clients.issue(f"user-{user}", user)\n'
+        "    def reconnect():\n"
+        '        with three.client(login="password") as client: return client.status()\n'
+        "    until(reconnect, tolerating=(ClientError,))\n",
     ),
     # corrected: its example of a flag without effect now has one
     ("moving/test_swap.py", '"distributed-tracing"),', '""),'),
