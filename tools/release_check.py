@@ -63,6 +63,7 @@ READ_BY: Final = {
     "docs/client.md": ("etcd3",),
     "docs/tutorial.md": ("windows",),
     "tests/windows/*": ("windows",),
+    "tools/wine.py": ("windows",),
     "docs/json.md": ("api",),
     "docs/operating/install.md": ("docs", "install"),
     "docs/operating/containers.md": ("docs", "nodes"),

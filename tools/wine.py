@@ -32,7 +32,7 @@ COMMANDS: Final = FOLDER / "commands"
 PYTHON: Final = "3.11"
 """The oldest that the wheel supports. The zip has a newer one."""
 FOR_TESTS: Final = (
-    *("pytest", "colorama", "pytest-timeout", "pytest-xdist", "hypothesis"),
+    *("pytest", "colorama", "pytest-timeout", "pytest-xdist", "hypothesis", "websockets"),
     *("gevent", "cffi", "grpcio", "pydantic"),
 )
 ISOLATED: Final = ("unshare", "--map-root-user", "--net", "bash", "-c")
