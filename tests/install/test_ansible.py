@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -27,6 +28,11 @@ S3_SECRET = "dummy-secret-of-the-bucket"
 PEM_IN_BASE64 = "LS0tLS1CRUdJT"
 SECRETS = (INVITATION, "PRIVATE KEY", PEM_IN_BASE64, S3_SECRET)
 AS_APP = "set -a; . /etc/corum/app/env; runuser -u www-data -- etcdctl"
+WITHOUT_CHECK = """#!/bin/sh
+case "$*" in *--check*) echo "Error: No such option '--check'." >&2; exit 2;; esac
+exec /usr/bin/corum "$@"
+"""
+"""Answers as the releases up to 0.7.0 do."""
 WRITER = """
 import corum, time
 from corum.client.errors import ClientError
@@ -210,7 +216,11 @@ def test_it_upgrades_a_cluster_of_the_last_release_and_brings_back_its_founder(
     machines.run(1, "corum init --address 10.0.0.1 --name m1")
     for n in (2, 3):
         machines.run(1, f"corum invite --address 10.0.0.{n} --name m{n} | ssh m{n} corum join -")
+    assert "cannot predict" not in playbook.run(later, "--check")
+    shim = "/usr/local/bin/corum"
+    machines.run(1, f"printf %s {shlex.quote(WITHOUT_CHECK)} > {shim}; chmod +x {shim}")
     assert "After the upgrade, would run" in playbook.run(later, "--check")
+    machines.run(1, f"rm {shim}")
     with losing_no_write(machines):
         playbook.run(later)
     assert upgraded(machines) == [1, 2, 3]

@@ -52,10 +52,10 @@ RestartSec=3
 class MovedForeign(Foreign):
     """Only OpenSSL sees the moved clock: Patroni would take a jump for a timeout."""
 
-    years: Years
+    clock: dict[str, str]
 
     def environment(self, **more: str) -> dict[str, str]:
-        return super().environment(**more, **self.years.environment, MOVED_CLOCK_ONLY_TIME="1")
+        return super().environment(**more, **self.clock, MOVED_CLOCK_ONLY_TIME="1")
 
 
 class Scene:
@@ -180,25 +180,34 @@ def scene(machines: Machines, archive: Path) -> Iterator[Scene]:
 
 
 @contextlib.contextmanager
-def patroni_settings(scene: Scene, base: Path) -> Iterator[dict[str, str]]:  # noqa: F811
-    """Give the folder to PostgreSQL's user, at a path that this user can reach."""
-    subprocess.run(["chown", "-R", patroni.unprivileged(), scene.folders / "patroni"], check=True)
-    (files := base / "files").mkdir()
-    hosts = scene.endpoints_of("patroni").replace("https://", "")
-    settings = {"hosts": hosts, "protocol": "https", "cacert": f"{files}/ca.crt"}
-    subprocess.run(["mount", "--bind", scene.folders / "patroni", files], check=True)
+def mounted(folder: Path, place: Path) -> Iterator[Path]:
+    """Show a folder to PostgreSQL's user, who cannot enter pytest's folders."""
+    place.mkdir()
+    subprocess.run(["mount", "--bind", folder, place], check=True)
     try:
-        yield settings | {"cert": f"{files}/client.crt", "key": f"{files}/client.key"}
+        yield place
     finally:
-        subprocess.run(["umount", "--lazy", files], check=True)
+        subprocess.run(["umount", "--lazy", place], check=True)
+
+
+@contextlib.contextmanager
+def patroni_settings(scene: Scene, base: Path) -> Iterator[dict[str, str]]:  # noqa: F811
+    subprocess.run(["chown", "-R", patroni.unprivileged(), scene.folders / "patroni"], check=True)
+    hosts = scene.endpoints_of("patroni").replace("https://", "")
+    with mounted(scene.folders / "patroni", base / "files") as files:
+        settings = {"hosts": hosts, "protocol": "https", "cacert": f"{files}/ca.crt"}
+        yield settings | {"cert": f"{files}/client.crt", "key": f"{files}/client.key"}
 
 
 def test_no_file_is_carried_and_postgres_is_never_demoted(scene: Scene, base: Path) -> None:  # noqa: F811
     packages = ("patroni[etcd3]==4.1.5", "psycopg2-binary")
     foreign = MovedForeign(install(FOLDER.with_name("patroni-4.1.5"), packages), ours())
-    foreign.years, machines, api = scene.years, scene.machines, scene.start_api()
+    machines, api = scene.machines, scene.start_api()
 
     with contextlib.ExitStack() as stack:
+        site = stack.enter_context(mounted(machines.shared / "site", base / "site"))
+        clock = scene.years.environment.items()
+        foreign.clock = {name: str(site / Path(file).name) for name, file in clock}
         settings = stack.enter_context(patroni_settings(scene, base))
         stack.enter_context(in_network_of(scene.api_starts[-1]))
         scene.wait(lambda: api.call("/readyz")[0] == 200)
@@ -209,6 +218,7 @@ def test_no_file_is_carried_and_postgres_is_never_demoted(scene: Scene, base: Pa
             machines.run(PROGRAMS, f"systemctl enable --now corum-renew@{name}.timer")
         primary, state = nodes[0], "select pg_postmaster_start_time(), pg_is_in_recovery()"
         before = primary.sql(state)
+        assert "moved_clock.so" in Path(f"/proc/{primary.process.pid}/maps").read_text()
 
         def check() -> None:
             patroni.await_renewals(nodes)
