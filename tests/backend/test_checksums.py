@@ -390,7 +390,8 @@ def test_a_small_batch_writes_few_pages_and_seldom_extends_the_file(tmp_path: Pa
             commit(backend, number, 1)
             lengths.add(backend.path.stat().st_size)
         assert written_pages() - before < 40 * 14
-        assert len(lengths) <= 10
+        # There are 20 new pages, and the file grows by 64 KiB more than it needs.
+        assert len(lengths) <= (10 if PAGE <= 16_384 else 14)
     check_database(tmp_path / "db")
 
 
