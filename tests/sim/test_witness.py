@@ -329,6 +329,20 @@ def test_a_machine_that_has_missed_its_replacement_cannot_lead() -> None:
     assert "members have changed" in sites.status(sites.b).problem
 
 
+@pytest.mark.parametrize("is_strict", [True, False])
+def test_the_only_working_machine_removes_itself_only_without_the_check(is_strict: bool) -> None:
+    sites = Sites()
+    sites.a.node.cluster.reconfiguration.strict = is_strict
+    sites.power_off(sites.b)
+    sites.wait(6)
+    request = rpc.MemberRemoveRequest(ID=sites.a.node.members.local)
+    assert sites.ask(sites.a, "Cluster/MemberRemove", request).succeeded != is_strict
+    sites.b.come_back()
+    sites.wait(8)
+    assert (sites.cluster.leader is not None) == is_strict
+    assert ("corum recover" in sites.status(sites.b).problem) != is_strict
+
+
 def test_the_witness_and_one_of_three_machines_are_no_majority() -> None:
     sites = Sites()
     third = sites.add(learner=False)

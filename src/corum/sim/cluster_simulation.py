@@ -39,6 +39,7 @@ from corum.sim.workloads.v2 import V2Workload
 
 PHASE_NS: Final = 900 * NS_PER_S
 """Virtual time that a phase may take."""
+NO_MEMBER_LIST: Final = "the list of members is not answered"
 CONVERGED_NS: Final = 60 * NS_PER_S
 """Time without faults after which all members must hold the same state."""
 LATE_ANSWERS_NS: Final = 10 * NS_PER_S
@@ -196,7 +197,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
     def _settle(self) -> int:
         """Wait for members, leases and watchers, then check that a power failure loses nothing."""
-        self._until("the list of members is not answered", self.workload.adopt)
+        self._until(NO_MEMBER_LIST, self.workload.adopt)
         if self.features.downgrades:
             self._end_downgrades()
         self._converge()

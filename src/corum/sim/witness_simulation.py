@@ -8,7 +8,8 @@ from typing import Final
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.sim.checkers.availability import Availability
-from corum.sim.cluster_simulation import CONVERGED_NS, ClusterSimulation
+from corum.sim.checkers.linearizability import check_linearizable
+from corum.sim.cluster_simulation import CONVERGED_NS, NO_MEMBER_LIST, ClusterSimulation
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.witness import URL, Witness
 from corum.sim.environment.world import Violation
@@ -16,6 +17,7 @@ from corum.sim.workloads.features import Features
 from corum.sim.workloads.sessions import Client, Operation, Steps
 from corum.sim.workloads.two_sites import WitnessChaos, WitnessWorkload
 from corum.witness.packs import Limits
+from corum.witness.voting import OTHER_MEMBERS
 
 READ_BACK_NS: Final = 500 * NS_PER_MS
 WITNESS_TIMEOUTS: Final = 4
@@ -44,6 +46,22 @@ class WitnessSimulation(ClusterSimulation):
             kept_records=choice((1, 4)),
             marked_records=choice((2, 16)),
         )
+
+    def _run(self) -> None:
+        try:
+            super()._run()
+        except Violation as violation:
+            if str(violation) != NO_MEMBER_LIST or not self._needs_recovery():
+                raise
+            self.world.trace("the holder has removed itself, and the other machine has missed it")
+            check_linearizable(self.workload.operations)
+
+    def _needs_recovery(self) -> bool:
+        """Whether a known limit has stopped the cluster, and an agent says so."""
+        holder = self.witness.invariants.newest.state.holder
+        is_gone = any(holder in each.node.members.removed for each in self.cluster.machines)
+        problems = [agent.link.status().problem for agent in self.witness.agents.values()]
+        return is_gone and OTHER_MEMBERS in problems
 
     def _set_up(self) -> None:
         self._until("no witness can be added", self._add_witness)
