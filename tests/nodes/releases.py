@@ -173,10 +173,11 @@ class Release:
         print("doctor:", report["verdict"] and report["verdict"]["text"], facts, flush=True)
         return report
 
-    def expect_health(self, pod: str = "corum-0") -> None:
+    def expect_health(self, pod: str = "corum-0", *, except_for: str | None = None) -> None:
         def is_harmless(found: Manifest) -> bool:
             is_busy = found["severity"] == "warning" and found["topic"] in BUSY_MACHINE
-            return is_busy or found["severity"] == "note"
+            is_expected = except_for is not None and except_for in found["fact"]
+            return is_busy or is_expected or found["severity"] == "note"
 
         eventually(lambda: all(map(is_harmless, self.doctor(pod)["findings"])))
 

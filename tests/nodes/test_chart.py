@@ -72,7 +72,9 @@ def test_certificates_and_authorities_are_renewed_without_a_restart(release: Rel
     for port in ports:
         shutil.copy(new[port].file, release.folder / port / "ca.crt")
     hand_out()
-    release.expect_health()
+    # The writer keeps its first connection, so doctor cannot know that it has the new files.
+    release.expect_health(except_for="has presented a certificate")
+    assert "restart the client" in " ".join(release.advice("has presented a certificate"))
     assert not release.writes.failures()
     release.run("kubectl delete pod corum-1")  # its new connections need the new files on all sides
     release.settle()
