@@ -29,7 +29,7 @@ PEM_IN_BASE64 = "LS0tLS1CRUdJT"
 SECRETS = (INVITATION, "PRIVATE KEY", PEM_IN_BASE64, S3_SECRET)
 AS_APP = "set -a; . /etc/corum/app/env; runuser -u www-data -- etcdctl"
 WITHOUT_CHECK = """#!/bin/sh
-case "$*" in *--check*) echo "Error: No such option '--check'." >&2; exit 2;; esac
+case "$*" in *--check*) read -r _; echo "Error: No such option '--check'." >&2; exit 2;; esac
 exec /usr/bin/corum "$@"
 """
 """Answers as the releases up to 0.7.0 do."""
