@@ -73,7 +73,7 @@ def test_certificates_and_authorities_are_renewed_without_a_restart(release: Rel
         shutil.copy(new[port].file, release.folder / port / "ca.crt")
     hand_out()
     # The writer keeps its first connection, so doctor cannot know that it has the new files.
-    release.expect_health(except_for="has presented a certificate")
+    release.expect_health(except_for=release.get("pod/writer")["status"]["podIP"])
     assert "restart the client" in " ".join(release.advice("has presented a certificate"))
     assert not release.writes.failures()
     release.run("kubectl delete pod corum-1")  # its new connections need the new files on all sides

@@ -15,7 +15,7 @@ from corum.witness.rules import State
 
 REQUEST_TIMEOUTS: Final = 3
 """A request or a refusal is forgotten after this many election timeouts. Candidates ask again."""
-_WAY_OUT: Final = "start the other machine, or run `corum recover` if it is lost"
+_WAY_OUT: Final = "start the other machine, or run `corum recover` if it is lost or removed"
 TOO_FAR_BEHIND: Final = f"this member lacks entries that the bucket does not hold; {_WAY_OUT}"
 OTHER_MEMBERS: Final = f"the members have changed while this one was away; {_WAY_OUT}"
 
