@@ -19,6 +19,7 @@ from corum import _transport
 from support.certificates import Authority
 
 from .conftest import EchoServer
+from .test_client import events
 from .test_http2 import GOAWAY, PING, Wire
 
 
@@ -87,6 +88,24 @@ def test_large_messages_pass_through_tls(
     message = os.urandom(1000) * 3000
     for _ in range(3):
         assert channel.unary("/test.Echo/Unary", message, timeout_ms=20_000) == message
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+def test_a_large_body_can_wait_for_the_handshake(
+    server: EchoServer, client: _transport.Transport, authority: Authority, is_streamed: bool
+) -> None:
+    """As the first chunk of a snapshot does, if the other member is a few milliseconds away."""
+    channel = channel_to(client, serve(server, authority), ca_file=authority.file)
+    body = os.urandom(1000) * 1100
+    server.http = lambda event: server.transport.http_reply(event[1], 204, [], b"")
+    request = channel.http_request("POST", "/", body=None if is_streamed else body)
+    if is_streamed:
+        client.http_send(request, body)
+        client.http_finish(request)
+    while (last := events(client, 1)[0])[0] != _transport.RESPONSE_END:
+        pass
+    assert last[2:4] == (0, "")
+    assert server.wait_for(_transport.HTTP)[0][6] == body
 
 
 def test_third_party_clients_connect_over_tls(server: EchoServer, authority: Authority) -> None:
