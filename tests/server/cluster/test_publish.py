@@ -14,6 +14,7 @@ from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.core.peering import NoPeers
 from corum.v2store import Request
+from server.nodes import Nodes
 from support.lone_node import Lone
 
 ENABLE, VALIDATE, CANCEL = (
@@ -59,6 +60,19 @@ def test_a_joining_member_publishes_only_once_it_is_listed() -> None:
     assert not versions.due(later)
     members.by_id[me.id] = me
     assert versions.due(later)
+
+
+def test_a_member_gets_ready_once_if_several_attempts_succeed() -> None:
+    nodes = Nodes(elect=False)
+    nodes.loses = lambda message: (
+        message.to == 2 and any(b"m2" in entry.data for entry in message.entries)
+    )
+    nodes[1].catch_up()
+    nodes.run(5_000)
+    assert nodes[2].published_count == 0
+    nodes.cut_off()
+    nodes.run(1_000)
+    assert nodes[2].published_count == 1
 
 
 def test_nothing_is_published_without_a_leader() -> None:

@@ -135,10 +135,12 @@ class Versions:
         )
 
     def _on_publish_result(self, _: object, result: object) -> None:
+        if self._state.published:  # by another attempt
+            return
         if not isinstance(result, BaseException):
             self._state.published = True
             self._on_published()
-        elif not (self._state.published or self._state.stopping):
+        elif not self._state.stopping:
             self._logger(
                 "warn",
                 "failed to publish local member to cluster through raft",
