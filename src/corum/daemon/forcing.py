@@ -22,7 +22,9 @@ from corum.wal import DataDir
 if TYPE_CHECKING:
     from corum.daemon.settings import Settings
 
-CALL_MS: Final = 500
+CALL_MS: Final = 1_500
+"""Covers a TLS handshake across continents. With the pause, it is below the beacon's `LISTEN_S`."""
+PAUSE_S: Final = 0.5
 CALLS_MAX_S: Final = 7 * 86_400
 
 
@@ -75,7 +77,7 @@ def call_former_peers(
                 was_alone |= count == 1
                 urls, address = path.read_text().split(), settings.local_address
                 list(ask_all(urls, "/raft/probing", CALL_MS, tls, address, headers=headers))
-                time.sleep(CALL_MS / 1_000)
+                time.sleep(PAUSE_S)
             remove_file(path)
 
     threading.Thread(target=call, name="former-peers", daemon=True).start()

@@ -128,7 +128,7 @@ def cluster_version(
 
     Return None if no URL answers or the version is not decided yet.
     """
-    for _, answer in ask_all(urls, "/version", ASK_MS, tls, local_address):
+    for _, answer in ask_all(urls, "/version", JOIN_MS, tls, local_address):
         try:
             found = str(json.loads(answer.body)["etcdcluster"])
         except (ValueError, KeyError, TypeError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import select
 import socket
 import subprocess
 import sys
@@ -155,7 +156,9 @@ def test_force_new_cluster_acts_once_and_calls_the_removed_members(
 
         def is_called() -> bool:
             with port.accept()[0] as call:
-                return b"/raft/probing" in (head := call.recv(4096)) and first.peer_url in str(head)
+                head = call.recv(4096)
+                is_patient = not select.select([call], [], [], 0.8)[0]  # for TLS to a far machine
+                return b"/raft/probing" in head and first.peer_url in str(head) and is_patient
 
         until(is_called)
     second = add(cluster, our_program, "c")
