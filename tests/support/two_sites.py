@@ -242,6 +242,8 @@ class TwoSites:
         machine, process = self.machine(name), self.members[name]
         if process.poll() is None:
             machine.signal(how, [self.member_pid(name)])
+            # nsenter stops when its child does, and may get to that only after `resume`.
+            process.send_signal(signal.SIGCONT)
         status = self.members.pop(name).wait(WAIT_S)
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
