@@ -7,6 +7,7 @@ import pytest
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import MemberId
 from corum.daemon import boot
+from corum.datadir.markers import FORMER_PEERS
 from corum.datadir.stopped import read_log, readable_members
 from corum.membership.members import Member
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, encode
@@ -70,3 +71,9 @@ def test_unapplied_learners_are_removed_whatever_their_limit_is(tmp_path: Path) 
         change = ConfChange(ConfChangeType.ADD_LEARNER_NODE, index, context)
         tail.append(Entry(2, index, *encode(change)))
     assert forced(tmp_path, tail, commit=5)[3:5] == tail
+
+
+@pytest.mark.slow
+def test_members_that_only_the_log_knows_are_noted_for_the_calls(tmp_path: Path) -> None:
+    forced(tmp_path, [Entry(2, 4, EntryType.NORMAL, b"one")])
+    assert FORMER_PEERS.path(DataDir(tmp_path)).read_text().split() == URLS["b"] + URLS["c"]

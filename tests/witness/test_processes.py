@@ -71,8 +71,10 @@ def test_a_machine_starts_with_the_large_values_that_a_destroyed_one_took(tmp_pa
         with corum.Client(b.endpoint, timeout_s=60) as client:
             assert all(client.get(key).value == data for key, data in values.items())
 
-        log = admin.close_journal(location, "recovered").log
-        entries = list(admin.entries_after(location, log.term_at(log.base), log.base))
-        assert [entry.index for entry in entries] == list(range(log.base + 1, log.last + 1))
-        assert all(any(data in entry.data for entry in entries) for data in values.values())
+        admin.close_journal(location, "recovered")
         until(lambda: "recovered" in admin.status_of(settings).problem)
+
+    log = admin.read_journal(location).log  # a record that was under way has arrived by now
+    entries = list(admin.entries_after(location, log.term_at(log.base), log.base))
+    assert [entry.index for entry in entries] == list(range(log.base + 1, log.last + 1))
+    assert all(any(data in entry.data for entry in entries) for data in values.values())

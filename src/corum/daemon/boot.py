@@ -143,11 +143,10 @@ def restart(
         if force_new_cluster:
             applied = received_databases.consistent_index(backend)
             assert wal.replay is not None
-            members = _members(backend, snapshot, wal.replay)[0]
-            local, stored = members.local, list(members)
-            if former := [url for one in stored if one.id != local for url in one.peer_urls]:
-                markers.FORMER_PEERS.write(data, "\n".join(former))
-            make_sole_member(wal, snapshot, StoredMembers(members, applied))
+            stored = StoredMembers(_members(backend, snapshot, wal.replay)[0], applied)
+            if former := _other_peer_urls(stored, snapshot, wal.replay):
+                markers.FORMER_PEERS.write(data, "\n".join(sorted(former)))
+            make_sole_member(wal, snapshot, stored)
             markers.LOST.remove(data)
         markers.DIVERGED.remove(data)  # an earlier release deletes only `LOST`
         return resumed(wal, snapshot, backend)
@@ -168,6 +167,13 @@ def _members(backend: Backend, snapshot: Snapshot | None, log: Replay) -> tuple[
     applied = received_databases.consistent_index(backend)
     right = membership_at(applied, StoredMembers(members, applied), snapshot, log.entries)
     return members, members.correct(right.members)
+
+
+def _other_peer_urls(stored: StoredMembers, snapshot: Snapshot | None, log: Replay) -> set[str]:
+    """The database may lack the last changes of members, which in turn may be uncommitted."""
+    last = max(stored.consistent_index, log.entries[-1].index if log.entries else 0)
+    members = (*stored.members, *membership_at(last, stored, snapshot, log.entries).members)
+    return {url for one in members if one.id != stored.members.local for url in one.peer_urls}
 
 
 def require_unused(data: DataDir, backend: Backend) -> None:

@@ -66,7 +66,7 @@ def create_journal(location: Location) -> None:
 
 
 def read_journal(location: Location) -> Summary:
-    """Describe the journal. Unless it is closed, that may be outdated at once."""
+    """Describe the journal. Even a closed one may still get a record that was under way."""
     return open_bucket(location, RESEND_S).run(_summary())
 
 
