@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from corum import _transport
@@ -36,10 +37,13 @@ def ask_all(
     settings = _transport.ChannelSettings(tls=tls, local_address=local_address)
     with _transport.Transport() as transport:
         # A channel closes with its last reference, so all are kept until the answers are in.
-        channels = [transport.connect(url, settings) for url in urls]
+        channels = []
+        for url in urls:
+            with suppress(ValueError):  # a member may have any URL, such as one with port 99999
+                channels.append((url, transport.connect(url, settings)))
         calls = {
             channel.http_request(verb, target, headers, body, timeout_ms): url
-            for url, channel in zip(urls, channels, strict=True)
+            for url, channel in channels
         }
         heads: dict[int, tuple[int, dict[str, str]]] = {}
         chunks: dict[int, list[bytes]] = {call: [] for call in calls}

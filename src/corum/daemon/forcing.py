@@ -50,7 +50,7 @@ def note_start(data: DataDir, *, has_flag: bool) -> None:
 
 
 def call_former_peers(
-    data: DataDir, settings: Settings, cluster: ClusterId, voters: Callable[[], int]
+    data: DataDir, settings: Settings, cluster: ClusterId, has_company: Callable[[], bool]
 ) -> None:
     """Call the removed members' peer URLs from a thread, until another member votes.
 
@@ -68,13 +68,8 @@ def call_former_peers(
     headers = [(CLUSTER_ID, f"{cluster:x}"), ("x-peerurls", own)]
 
     def call() -> None:
-        was_alone = False
         with suppress(OSError, ValueError):  # an operator may delete the file
-            while time.time() < path.stat().st_mtime + CALLS_MAX_S:
-                count = voters()  # it begins with the old members, until their removal is applied
-                if was_alone and count > 1:
-                    break
-                was_alone |= count == 1
+            while time.time() < path.stat().st_mtime + CALLS_MAX_S and not has_company():
                 urls, address = path.read_text().split(), settings.local_address
                 list(ask_all(urls, "/raft/probing", CALL_MS, tls, address, headers=headers))
                 time.sleep(PAUSE_S)

@@ -213,10 +213,12 @@ class Daemon:
 
     def _settle_forcing(self, settings: Settings, node: Node) -> None:
         data, state = self._data, node.state
+
+        def has_company() -> bool:  # the replay passes through the former members
+            return not state.replaying and len(state.conf_state.voters) > 1
+
         forcing.note_start(data, has_flag=self.config.force_new_cluster)
-        forcing.call_former_peers(
-            data, settings, node.members.cluster, lambda: len(state.conf_state.voters)
-        )
+        forcing.call_former_peers(data, settings, node.members.cluster, has_company)
 
     def _compare_with_flags(self, node: Node, backend: Backend) -> None:
         """Warn if the data directory belongs to a different member or cluster than the flags

@@ -10,12 +10,18 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from corum.datadir.stopped import read_log
+from corum.raft import ConfChange, ConfChangeType, Entry, encode
+from corum.wal import DataDir, Wal, WalSnapshot
+from corum.wal.segments import write_all
 from support.clusters import Cluster, call
+from support.member_run import MEMBER_RUN
 from support.moving import add, get, id_of, members, put, remove, replace, same_hash
 from support.servers import Program, Server
 from support.waiting import WAIT_S, until
@@ -165,10 +171,12 @@ def test_force_new_cluster_acts_once_and_calls_the_removed_members(
     until(lambda: not any(first.data_dir.glob("member/former-peers")))
     for member in (first, second):
         member.kill()
+    (first.data_dir / "member/former-peers").write_text(lost.peer_url)  # as after an early crash
     first.spawn()
     until(lambda: "ignoring --force-new-cluster" in first.log(), complaint=first.tail)
     second.start()
     assert len(members(first)) == 2
+    until(lambda: not any(first.data_dir.glob("member/former-peers")))
 
     first.kill()
     first.flags = usual
@@ -177,6 +185,26 @@ def test_force_new_cluster_acts_once_and_calls_the_removed_members(
         member.kill()
     first.flags = forced
     assert len(members(first.start())) == 1
+
+
+def test_member_run_starts_on_a_log_that_ends_with_the_other_members_removal(
+    cluster: Cluster, our_program: Program
+) -> None:
+    """The leader of two has proposed it while the other was down, so it is not committed."""
+    first, second = start(cluster, our_program, "ab")
+    put(first, "key", "value")
+    removal = ConfChange(ConfChangeType.REMOVE_NODE, int(id_of(second)))
+    for member in (first, second):
+        member.kill()
+    data = DataDir(first.data_dir)
+    log = read_log(data).replay
+    entry = Entry(log.entries[-1].term, log.entries[-1].index + 1, *encode(removal))
+    with closing(Wal.open(data.wal, WalSnapshot())) as wal:
+        write = wal.save(log.hard_state, [entry], must_sync=True)
+        write_all(write.fd, write.data)
+    first.program = MEMBER_RUN
+    second.spawn()
+    assert get(first.start(), "key") == "value"
 
 
 def test_a_backup_becomes_a_new_cluster(cluster: Cluster, our_program: Program) -> None:

@@ -204,7 +204,8 @@ def _check_lone_data(facts: Facts) -> Decision | None:
     it is set aside. If it has keys, a person decides.
     """
     flags, disk, verdict = facts.flags, facts.disk, facts.disk.verdict
-    if not verdict.is_alone or verdict.reason or facts.is_forced:
+    is_alone = verdict.is_alone and len(disk.members) <= 1  # the log's last removal may yet fail
+    if not is_alone or verdict.reason or facts.is_forced:
         return None
     if not flags.restore and not flags.expects_others:
         return None
