@@ -11,13 +11,12 @@ from support.waiting import WAIT_S
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("others", [[], ["http://127.0.0.1:99999"]])
-def test_a_distant_member_tells_the_cluster_version(others: list[str]) -> None:
-    """With TLS, an answer takes three round trips. Another member's URL may have a typo."""
+def test_a_distant_member_tells_the_cluster_version() -> None:
+    """With TLS, an answer takes three round trips."""
     with socket.create_server(("127.0.0.1", 0)) as port, ThreadPoolExecutor() as pool:
         port.settimeout(WAIT_S)
         url = f"http://127.0.0.1:{port.getsockname()[1]}"
-        version = pool.submit(joining.cluster_version, [*others, url], None)
+        version = pool.submit(joining.cluster_version, [url], None)
         with port.accept()[0] as call:
             call.recv(4096)
             time.sleep(3 * 0.4)

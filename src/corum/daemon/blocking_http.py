@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final
 
 from corum import _transport
@@ -37,13 +36,10 @@ def ask_all(
     settings = _transport.ChannelSettings(tls=tls, local_address=local_address)
     with _transport.Transport() as transport:
         # A channel closes with its last reference, so all are kept until the answers are in.
-        channels = []
-        for url in urls:
-            with suppress(ValueError):  # a member may have any URL, such as one with port 99999
-                channels.append((url, transport.connect(url, settings)))
+        channels = [transport.connect(url, settings) for url in urls]
         calls = {
             channel.http_request(verb, target, headers, body, timeout_ms): url
-            for url, channel in channels
+            for url, channel in zip(urls, channels, strict=True)
         }
         heads: dict[int, tuple[int, dict[str, str]]] = {}
         chunks: dict[int, list[bytes]] = {call: [] for call in calls}
