@@ -112,6 +112,16 @@ def test_joining_needs_a_matching_member_list(cluster: Cluster, our_program: Pro
     assert not (late.data_dir / "member").exists()
 
 
+def test_an_impossible_port_is_refused_before_it_reaches_the_log(
+    cluster: Cluster, our_program: Program
+) -> None:
+    first = cluster.add(our_program, "a")
+    first.flags = [f"--initial-cluster=a={first.peer_url},b=http://127.0.0.1:238000"]
+    assert first.spawn().wait(WAIT_S) == 1
+    assert "127.0.0.1:238000" in said(first)[-1]
+    assert not any(first.data_dir.glob("member/wal/*"))
+
+
 def test_members_of_different_clusters_do_not_mix(cluster: Cluster, our_program: Program) -> None:
     """Members with the same addresses but different tokens both log why they refuse each other."""
     one, two = cluster.add(our_program, "a"), cluster.add(our_program, "b")
