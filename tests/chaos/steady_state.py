@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from statistics import median_low
 
 from chaos.members import Member
 
@@ -23,7 +24,7 @@ REPORTS = ("half_time", "compactions", "keys")
 
 
 class Upkeep:
-    """Each measure is that of the worst member."""
+    """Each measure but the written bytes is that of the worst member."""
 
     def __init__(self, members: Sequence[Member]) -> None:
         self._members = members
@@ -45,7 +46,7 @@ class Upkeep:
             self.measures[UNFINISHED] = 100 * (count - 1 - ended) // max(count, 1)  # one may run
         else:
             self.measures[KEYS] = count
-            self.measures[WRITTEN] = max(map(_written_bytes, self._members)) // count
+            self.measures[WRITTEN] = median_low(map(_written_bytes, self._members)) // count
             self.measures[FILE] = self._peak_bytes >> 20
             self.measures[GROWTH] = 100 * self._peak_bytes // self._half_time_bytes - 100
 
@@ -58,6 +59,8 @@ def larger(yardstick: Sequence[Counter[str]], ours: Sequence[Counter[str]]) -> l
 
 
 def _written_bytes(member: Member) -> int:
-    return int(
-        re.findall(r"(?m)^write_bytes: (\d+)", Path(f"/proc/{member.pid}/io").read_text())[0]
-    )
+    """Count the calls that write, in which Go's leader also has its messages.
+
+    These runs skip the syncs, so the kernel's `write_bytes` would miss pages that are rewritten.
+    """
+    return int(re.findall(r"(?m)^wchar: (\d+)", Path(f"/proc/{member.pid}/io").read_text())[0])
