@@ -27,8 +27,14 @@ READING_THE_MANUAL = ("docs", "examples")
 EDITS = (
     # Its containers must also see this checkout, to which the release's `src` is a link.
     ("moving/test_containers.py", " {REPOSITORY} ", f" {{REPOSITORY}} {REPOSITORY} "),
+    # It may count descriptors before the shared transport's thread has opened its own.
+    (
+        "client/test_many_clients.py",
+        'with client.watch("other")',
+        'client.get("other")\n    with client.watch("other")',
+    ),
 )
-"""Each replaces a text in a file, so that the rest of a long test still runs."""
+"""Each replaces a text in a file, so that the rest of a test still runs."""
 
 
 def expected_failures(folder: str) -> list[str]:
