@@ -21,6 +21,21 @@ with LmdbFile(pathlib.Path(sys.argv[1])):
     print(flush=True)
     sys.stdin.read()
 """
+SLOW_READER = """
+import lmdb, pathlib, sys
+from corum.member.backend.lmdb_read import LmdbFile
+
+def open_and_wait(*args, open=lmdb.open, **words):
+    env = open(*args, **words)
+    print(flush=True)
+    sys.stdin.read()
+    return env
+
+lmdb.open = open_and_wait
+with LmdbFile(pathlib.Path(sys.argv[1])) as file:
+    print(*(len(bucket.get(b"k")) for bucket in file.buckets() if bucket.name == b"auth"))
+    file.copy_to(pathlib.Path(sys.argv[2]))
+"""
 LIMITED = """
 import resource, sys
 from corum.member.backend.lmdb_backend import LmdbBackend
@@ -68,6 +83,17 @@ def test_a_reader_pins_free_pages_until_it_is_killed(backend):
         reader.kill()
     assert growth(backend) == 0
     assert backend.size_reusable > MIB
+
+
+def test_a_file_that_grows_while_a_reader_opens_it_is_read_whole(backend, tmp_path):
+    command = [sys.executable, "-c", SLOW_READER, backend.path, tmp_path / "copy"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
+        reader.stdout.readline()
+        backend.put(schema.AUTH, b"k", bytes(MIB))
+        commit(backend, 1, 1)
+        output, _ = reader.communicate()
+    assert reader.returncode == 0
+    assert int(output) == MIB
 
 
 def test_a_copy_started_before_a_defragmentation_is_complete(backend):

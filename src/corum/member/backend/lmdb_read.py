@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -67,26 +67,28 @@ class LmdbFile:
         self.path = path = own if is_same_file(own, path) else path
         self._checksums = Checksums(path)
         try:
-            self._env = _open(path)
+            meta = self._pin()
         except lmdb.Error as error:
             raise as_error(error, path) from error
         try:
-            self._checksums.load(self._pin())
+            self._checksums.load(meta)
         except BaseException:
             self._env.close()
             raise
 
     def _pin(self) -> Meta:
-        """Begin a read transaction on the last commit, and return that commit's meta page."""
+        """Open a read transaction on the last commit, and return that commit's meta page.
+
+        A running member may commit meanwhile, even to pages beyond our map.
+        """
         for _ in range(_PIN_ATTEMPTS):
-            try:
+            with suppress(lmdb.MapResizedError), ExitStack() as closing:
+                self._env = closing.enter_context(_open(self.path))
                 self._txn = self._env.begin()
-            except lmdb.Error as error:
-                raise as_error(error, self.path) from error
-            meta = self._checksums.newest_meta()
-            if meta.commit == self._txn.id():
-                return meta
-            self._txn.abort()
+                meta = self._checksums.newest_meta()
+                if meta.commit == self._txn.id():
+                    closing.pop_all()
+                    return meta
             time.sleep(_PIN_PAUSE_S)
         raise BackendError(f"{self.path} was replaced while it was being opened; try again")
 
@@ -173,7 +175,7 @@ def _open(path: Path) -> Environment:
             fs.give_to_owner(path, lock_of(path))
     try:
         return lmdb.open(os.fsencode(path), **words)
-    except (lmdb.ReadonlyError, lmdb.LockError, lmdb.Error):
-        if os.access(path.parent, os.W_OK):
+    except lmdb.Error as error:
+        if isinstance(error, lmdb.MapResizedError) or os.access(path.parent, os.W_OK):
             raise
         return lmdb.open(os.fsencode(path), lock=False, **words)
