@@ -74,6 +74,13 @@ def growth(backend):
     return backend.size - before
 
 
+def defragment(backend):
+    job = backend.defragment()
+    assert job.run() is None
+    backend.defragmented(job)
+    job.free()
+
+
 def test_a_reader_pins_free_pages_until_it_is_killed(backend):
     command = [sys.executable, "-c", READER, backend.path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
@@ -85,12 +92,16 @@ def test_a_reader_pins_free_pages_until_it_is_killed(backend):
     assert backend.size_reusable > MIB
 
 
-def test_a_file_that_grows_while_a_reader_opens_it_is_read_whole(backend, tmp_path):
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_file_that_grows_while_a_reader_opens_it_is_read_whole(backend, tmp_path, is_replaced):
+    growth(backend)
     command = [sys.executable, "-c", SLOW_READER, backend.path, tmp_path / "copy"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
         reader.stdout.readline()
         backend.put(schema.AUTH, b"k", bytes(MIB))
         commit(backend, 1, 1)
+        if is_replaced:
+            defragment(backend)
         output, _ = reader.communicate()
     assert reader.returncode == 0
     assert int(output) == MIB
@@ -101,10 +112,7 @@ def test_a_copy_started_before_a_defragmentation_is_complete(backend):
     commit(backend, 1, 1)
     size = backend.path.stat().st_size
     with backend.path.open("rb") as file:
-        job = backend.defragment()
-        assert job.run() is None
-        backend.defragmented(job)
-        job.free()
+        defragment(backend)
         assert len(file.read()) == size
 
 

@@ -65,7 +65,6 @@ class LmdbFile:
         path = path.resolve()
         own = Path(f"{path}.lmdb")
         self.path = path = own if is_same_file(own, path) else path
-        self._checksums = Checksums(path)
         try:
             meta = self._pin()
         except lmdb.Error as error:
@@ -79,18 +78,20 @@ class LmdbFile:
     def _pin(self) -> Meta:
         """Open a read transaction on the last commit, and return that commit's meta page.
 
-        A running member may commit meanwhile, even to pages beyond our map.
+        Meanwhile a running member may commit, also beyond our map, or replace the file.
         """
         for _ in range(_PIN_ATTEMPTS):
-            with suppress(lmdb.MapResizedError), ExitStack() as closing:
-                self._env = closing.enter_context(_open(self.path))
+            with suppress(lmdb.MapResizedError), ExitStack() as opened:
+                self._checksums = Checksums(self.path)
+                opened.callback(self._checksums.pages.close)
+                self._env = opened.enter_context(_open(self.path))
                 self._txn = self._env.begin()
                 meta = self._checksums.newest_meta()
                 if meta.commit == self._txn.id():
-                    closing.pop_all()
+                    opened.pop_all()
                     return meta
             time.sleep(_PIN_PAUSE_S)
-        raise BackendError(f"{self.path} was replaced while it was being opened; try again")
+        raise BackendError(f"{self.path} kept changing while it was being opened; try again")
 
     @property
     def size(self) -> int:
