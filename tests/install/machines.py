@@ -98,7 +98,9 @@ def archive_of(checkout: Path, out: Path) -> Path:
     minor = os.confstr("CS_GNU_LIBC_VERSION").rpartition(".")[2]
     program = f"import archive, archive_linux as l; l.GLIBC_MINOR_MAX = {minor}; archive.main()"
     command = [sys.executable, "-c", program, _wheel_of(checkout, out), f"--out={out}"]
-    return Path(subprocess.check_output(command, cwd=checkout / "tools", text=True).split("\n")[-2])
+    variables = os.environ | {"PYTHONPATH": str(checkout / "src")}
+    output = subprocess.check_output(command, cwd=checkout / "tools", env=variables, text=True)
+    return Path(output.split("\n")[-2])
 
 
 def package_of(checkout: Path, out: Path) -> Path:

@@ -73,4 +73,6 @@ def test_the_tests_for_a_mac_pass_with_its_branches_pages_and_locks(
     assert subprocess.check_output(describe, **options).startswith(b"16384\nFalse False sem.MDB")
     tests = f"@{Path(__file__).with_name('macos_tests.txt')}"
     command = [*python, "-m", "pytest", "-q", f"--basetemp={tmp_path}/tests", tests]
-    subprocess.run(command, check=True, **options)
+    # A real Mac skips it for lack of glibc, and the branch for macOS reports no heap.
+    heap = "test_memory_use.py::test_the_page_buffers_of_a_large_commit_go_back"
+    subprocess.run([*command, f"--deselect=tests/member/backend/{heap}"], check=True, **options)
