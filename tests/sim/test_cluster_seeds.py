@@ -9,10 +9,13 @@ from pathlib import Path
 import pytest
 
 from corum.member.backend.thresholds import SMALL
+from corum.pb import rpc
 from corum.sim.__main__ import run
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.coverage import summary
-from corum.sim.workloads.features import Features
+from corum.sim.environment.machines import url_of
+from corum.sim.workloads.cluster import ClusterWorkload
+from corum.sim.workloads.features import PLAIN, Features
 
 SEEDS = 4
 LONG_SEEDS = 300
@@ -54,6 +57,32 @@ def test_random_faults_lose_no_data_and_members_converge(seed: int) -> None:
 def test_regression_seeds_pass() -> None:
     for members, seed, plain in FAILED_ONCE:
         assert run(seed, members, False, 20, plain)[2] == "", f"{members}/{seed}"
+
+
+@pytest.mark.slow
+def test_the_final_checks_start_a_member_that_is_added_after_their_list() -> None:
+    """An addition that timed out can wait in a stalled member, and commit much later."""
+    late = []
+
+    class Workload(ClusterWorkload):
+        def adopt(self, client):
+            is_current = yield from super().adopt(client)
+            if not is_current or not self.chaos.is_over or late:
+                return is_current
+            name = self.cluster.next_name()
+            added = yield client.ask(
+                "Cluster/MemberAdd", rpc.MemberAddRequest(peerURLs=[url_of(name)])
+            )
+            if added.succeeded:
+                late.append(name)
+            return added.succeeded
+
+    class Simulation(ClusterSimulation):
+        workload_type = Workload
+
+    simulation = Simulation(1, operations=5, features=PLAIN)
+    simulation.run()
+    assert late[0] in [machine.name for machine in simulation.cluster.up]
 
 
 @pytest.mark.slow

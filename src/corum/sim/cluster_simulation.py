@@ -339,7 +339,11 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
     def _converge(self) -> None:
         """Wait until all members run, follow one leader and agree. Raises Violation."""
-        if not self.world.run_until(self._is_converged, CONVERGED_NS):
+        self.world.run_until(lambda: self._is_converged() or self._lacks_a_machine(), CONVERGED_NS)
+        if self._lacks_a_machine():
+            self._until(NO_MEMBER_LIST, self.workload.adopt)
+            self.world.run_until(self._is_converged, CONVERGED_NS)
+        if not self._is_converged():
             raise Violation(f"no agreement: {self._about()}")
         machines = self._listed()
         first = content_of(machines[0])
@@ -353,6 +357,13 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         trees = {v2_content_of(each) for each in machines}
         if len(trees) > 1:
             raise Violation("v2 stores differ:\n" + "\n".join(sorted(trees)))
+
+    def _lacks_a_machine(self) -> bool:
+        """Whether the leader lists a member that nobody has started. An addition that timed out
+        can wait in a stalled member, and commit after the last list of members."""
+        leader = self.cluster.leader
+        members = leader.node.members if leader is not None else ()
+        return any(self.workload.has_no_machine(each.id, each.peer_urls) for each in members)
 
     def _is_converged(self) -> bool:
         leader = self.cluster.leader

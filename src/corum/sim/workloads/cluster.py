@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from corum import errors
@@ -255,12 +256,16 @@ class ClusterWorkload(Workload):
             listed = yield client.ask("Cluster/MemberList", rpc.MemberListRequest(), 10 * NS_PER_S)
         if not listed.succeeded:
             return False
-        known = {url for each in self.cluster.machines for url in each.urls}
         for member in listed.response.members:
-            if self.cluster.witness != member.ID and not known.intersection(member.peerURLs):
+            if self.has_no_machine(member.ID, member.peerURLs):
                 name = member.peerURLs[0].split("//")[1].split(":")[0]
                 self._join(name, listed.response.header.cluster_id, listed.response.members)
         return is_current
+
+    def has_no_machine(self, member: int, peer_urls: Sequence[str]) -> bool:
+        """Whether this member's machine is still to be started."""
+        is_known = any(url in peer_urls for each in self.cluster.machines for url in each.urls)
+        return member != self.cluster.witness and not is_known
 
     def _join(self, name: str, cluster: int, listed: Any) -> None:
         member = next(one.ID for one in listed if one.peerURLs[0] == url_of(name))
