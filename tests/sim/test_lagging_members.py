@@ -151,6 +151,60 @@ def test_a_member_with_a_full_disk_sends_its_clients_to_the_others(log: bool) ->
     scene.put(b"k", b"v", at=full)
 
 
+def silenced_follower(scene: ClusterScene, log: bool) -> Machine:
+    full = scene.followers[0]
+    full.disk.fill(log=log)
+    scene.puts([scene.leader], every_ms=20, for_ms=600)
+    scene.wait(2)
+    assert full.node.state.is_silent
+    return full
+
+
+@pytest.mark.parametrize("log", [True, False])
+def test_a_member_with_a_full_disk_keeps_no_answers_to_heartbeats(log: bool) -> None:
+    """Each linearizable read of the others can bring a heartbeat."""
+    scene = ClusterScene()
+    full = silenced_follower(scene, log)
+    for _ in range(50):
+        scene.get(b"k", at=scene.leader)
+        scene.put(b"k", b"v")
+    scene.wait(3)
+    raft = full.node.raft.raft
+    assert len(raft.messages) + len(raft.after_append) == 0
+    full.disk.free()
+    scene.converge()
+
+
+@pytest.mark.parametrize("log", [True, False])
+def test_a_write_does_not_wait_beyond_its_timeout_in_a_member_with_a_full_disk(log: bool) -> None:
+    """A member can forward a write to one that no longer leads."""
+    scene = ClusterScene()
+    scene.put(b"k", b"old")
+    entries = scene.leader.node.raft.log
+    old = Entry(data=entries.slice(entries.last_index, entries.last_index + 1)[0].data)
+    full = silenced_follower(scene, log)
+    sender = scene.followers[1].node.members.local
+    full.node.inbox.receive([Message(MessageType.PROP, sender=sender, entries=[old])])
+    scene.wait(10)
+    scene.put(b"k", b"new")
+    full.disk.free()
+    scene.converge()
+    scene.wait(1)
+    assert scene.get(b"k") == b"new"
+
+
+def test_writes_at_the_followers_outlast_a_moment_without_space_for_the_leaders_log() -> None:
+    scene = ClusterScene()
+    leader = scene.leader
+    answers = scene.puts(scene.followers, every_ms=20, for_ms=600)
+    scene.wait(0.1)
+    leader.disk.fill(log=True)
+    scene.until(lambda: leader.node.state.is_silent, "its log is not full")
+    leader.disk.free()
+    scene.until(lambda: len(answers) == 60, "a write has no answer", within_s=3)
+    assert all(answer.succeeded for answer in answers)
+
+
 def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
     scene, _ = with_users()
     old = scene.leader

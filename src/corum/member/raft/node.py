@@ -244,6 +244,13 @@ class RawNode:
         raft.role_changes = []
         return ready
 
+    def drop_messages(self) -> None:
+        """Drop the messages for other members, as a network may. Snapshots stay, because their
+        receivers get no entries until `report_snapshot`."""
+        raft = self.raft
+        raft.messages = [msg for msg in raft.messages if msg.type == MessageType.SNAP]
+        raft.after_append = [msg for msg in raft.after_append if msg.to == self.id]
+
     def status(self) -> Status:
         """Return a copy of the state; costs a few microseconds per peer on the leader."""
         raft = self.raft

@@ -188,16 +188,18 @@ class Driver:
     def pump(self, proposals: Proposals) -> None:
         """Propose the queued entries if it is time for a batch, and handle Raft's output."""
         raft = self.raft
-        if (proposals.queued or proposals.forwarded) and raft.takes_proposals:
+        if (proposals.queued or proposals.forwarded) and raft.takes_proposals and not self._silent:
             if not self._in_flight and self._log.ready:
                 self._propose(proposals, with_own=True)
-            elif not self._silent:
+            else:
                 self._propose_during_write(proposals)
         was_applying = bool(self._applying)
         while raft.has_ready() and not self._silent:
             self._turn()
         self._flush()
-        if was_applying and not self._silent:
+        if self._silent:
+            raft.drop_messages()  # or they pile up, and a proposal commits long after its timeout
+        elif was_applying:
             self._resume()
         while self._applying and self._state.replaying and not self._silent:
             self._resume()  # the start needs the members, and no client is served yet
