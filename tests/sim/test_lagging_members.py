@@ -205,6 +205,30 @@ def test_writes_at_the_followers_outlast_a_moment_without_space_for_the_leaders_
     assert all(answer.succeeded for answer in answers)
 
 
+def test_members_elect_a_leader_soon_after_all_their_logs_were_full() -> None:
+    scene = ClusterScene()
+    for machine in scene.cluster.machines:
+        machine.disk.fill(log=True)
+    scene.puts([scene.leader], every_ms=20, for_ms=300)
+    scene.wait(8)
+    for machine in scene.cluster.machines:
+        machine.disk.free()
+    states = [machine.node.state for machine in scene.cluster.machines]
+    scene.until(lambda: any(state.is_leader for state in states), "nobody leads", within_s=3)
+
+
+def test_a_lone_member_with_a_full_log_keeps_nothing_of_reads_that_timed_out() -> None:
+    scene = ClusterScene(members=1)
+    lone = scene.leader
+    lone.disk.fill(log=True)
+    scene.puts([lone], every_ms=20, for_ms=100)
+    scene.wait(1)
+    scene.ask(lone, "KV/Range", rpc.RangeRequest(key=b"k"))
+    assert lone.node.raft.raft.read_states == []
+    lone.disk.free()
+    assert scene.get(b"k0") is not None
+
+
 def test_a_deposed_leader_takes_a_token_of_its_successor() -> None:
     scene, _ = with_users()
     old = scene.leader

@@ -245,10 +245,15 @@ class RawNode:
         return ready
 
     def drop_messages(self) -> None:
-        """Drop the messages for other members, as a network may. Snapshots stay, because their
-        receivers get no entries until `report_snapshot`."""
+        """Drop the messages for other members, as a network may, and the read states.
+
+        Two kinds stay, which cannot pile up. A snapshot's receiver gets no entries until
+        `report_snapshot`. A candidate that waits long for its own vote is slow to ask again.
+        """
         raft = self.raft
-        raft.messages = [msg for msg in raft.messages if msg.type == MessageType.SNAP]
+        kept = (MessageType.SNAP, MessageType.PRE_VOTE, MessageType.VOTE)
+        raft.messages = [msg for msg in raft.messages if msg.type in kept]
+        raft.read_states = []
         raft.after_append = [msg for msg in raft.after_append if msg.to == self.id]
 
     def status(self) -> Status:
