@@ -155,6 +155,9 @@ def test_a_member_with_a_full_disk_sends_no_messages() -> None:
     assert bench.machine.sent == []
     bench.log.full = None
     bench.turn()
+    assert bench.machine.sent == [], "it has kept the old messages"
+    bench.raft.tick()
+    bench.turn()
     assert MessageType.HEARTBEAT in kinds(bench.machine.sent)
 
 
