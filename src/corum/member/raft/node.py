@@ -247,8 +247,9 @@ class RawNode:
     def drop_messages(self) -> None:
         """Drop the messages for other members, as a network may, and the read states.
 
-        Two kinds stay, which cannot pile up. A snapshot's receiver gets no entries until
-        `report_snapshot`. A candidate that waits long for its own vote is slow to ask again.
+        Two kinds stay. A snapshot's receiver gets no entries until `report_snapshot`. A
+        candidate that waits long for its own vote is slow to ask again. Only vote requests
+        can pile up: with each election, if there is neither pre-vote nor a quorum.
         """
         raft = self.raft
         kept = (MessageType.SNAP, MessageType.PRE_VOTE, MessageType.VOTE)
