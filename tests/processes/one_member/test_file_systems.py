@@ -67,11 +67,16 @@ class Image:
         self._namespace = MountNamespace()
         self.wrapper = self._namespace.wrapper
         self.outside = self._namespace.from_outside(self.path)
+        self._kind = ""
 
     def mount(self, kind: str, who: str, options: str = "") -> None:
         """`kind` is a key of `MKFS`, or "overlay on" one."""
         below = kind.removeprefix("overlay on ")
         program, *flags = MKFS[below]
+        self._kind = kind
+        if below == "xfs":
+            # Without this index `df` can show too much, which the member cannot tell in an overlay.
+            flags.append("-mrmapbt=0" if kind == below else "-mrmapbt=1")
         image = self._folder / "image"
         with image.open("wb") as file:
             file.truncate(20 * GIB)  # ext4 keeps more of a large file system from root
@@ -96,7 +101,11 @@ class Image:
     def available_bytes(self) -> int:
         subprocess.run(["sync", "--file-system", self.outside], check=True)
         disk = os.statvfs(self.outside)
-        return disk.f_bavail * disk.f_frsize
+        if self._kind != "xfs":
+            return disk.f_bavail * disk.f_frsize
+        # `df` can show more than XFS lets anybody write.
+        counts = subprocess.check_output([need("xfs_io"), "-r", "-c", "statfs -c", self.outside])
+        return int(counts.partition(b"freedata = ")[2].split()[0]) * disk.f_frsize
 
     def leave_available(self, size_bytes: int) -> None:
         """Go in steps, because some file systems need a margin for each allocation."""

@@ -1,7 +1,8 @@
 """Measures the space that this process can fill. `statvfs` alone is wrong on most file systems.
 
 - ext4 reserves blocks for one user, normally root, and keeps some more from everybody.
-- XFS allocates blocks beyond the end of a growing file, which only that file can use.
+- XFS allocates blocks beyond the end of a growing file, which only that file can use. On Linux 7.3
+  it can also report up to 0.8 % of its size as free, although nobody can use that.
 - btrfs counts new data only when it commits, by default every 30 s.
 - An overlay reports the numbers of the file system below it, but not its type.
 """
@@ -29,6 +30,8 @@ _ALL_USERS: Final = ["0", "0", "4294967295"]
 """The `uid_map` of a process that is in no user namespace."""
 _CAP_SYS_RESOURCE: Final = 1 << 24
 _SECTOR_BYTES: Final = 512
+_XFS_COUNTS: Final = 0x80205871
+"""ioctl_xfs_fscounts(2). The first of its four numbers is the free blocks, without any quota."""
 _BTRFS_START_SYNC: Final = 0x80089418
 _BTRFS_WAIT_SYNC: Final = 0x40089416
 
@@ -55,6 +58,9 @@ class FileSystem:
         if not disk.f_blocks:
             raise OSError(errno.ENOTSUP, "the file system reports no size", str(self._folder))
         available_bytes = disk.f_bavail * disk.f_frsize
+        if self._type == "xfs":
+            with suppress(OSError):
+                return min(self._free_xfs_blocks() * disk.f_frsize, available_bytes)
         is_btrfs = not disk.f_files  # also below an overlay. Its other free blocks hold no data
         if not self._uses_reserve or is_btrfs:
             return available_bytes
@@ -74,13 +80,22 @@ class FileSystem:
         may_be_btrfs = self._type in ("btrfs", "")
         if sys.platform != "linux" or not may_be_btrfs or os.statvfs(self._folder).f_files:
             return
+        with suppress(OSError):
+            self._control(_BTRFS_WAIT_SYNC, self._control(_BTRFS_START_SYNC, bytes(8)))
+
+    def _free_xfs_blocks(self) -> int:
+        """The kernel's count is an estimate, which falls below zero on a full disk."""
+        counts = self._control(_XFS_COUNTS, bytes(32))
+        return max(int.from_bytes(counts[:8], sys.byteorder, signed=True), 0)
+
+    def _control(self, request: int, argument: bytes) -> bytes:
+        if sys.platform != "linux":
+            raise OSError(errno.ENOTSUP, "only Linux has this request")
         import fcntl
 
         fd = os.open(self._folder, os.O_RDONLY)
         try:
-            with suppress(OSError):
-                transaction = fcntl.ioctl(fd, _BTRFS_START_SYNC, bytes(8))
-                fcntl.ioctl(fd, _BTRFS_WAIT_SYNC, transaction)
+            return fcntl.ioctl(fd, request, argument)
         finally:
             os.close(fd)
 
