@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import socket
 import subprocess
 import sys
+import threading
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from corum.cluster.network import GONE, Relays, owner
 from corum.cluster.process import ClusterError, free_listener, port_of
-from support.waiting import until
+from support.waiting import beside, until
 
 QUIET_S = 0.3  # how long nothing has to come for us to believe that nothing comes
 ANSWER_S = 10.0
@@ -191,6 +194,36 @@ def test_a_cut_link_buffers_a_bounded_amount(wires: Wires) -> None:
         while sent < most:
             sent += near.send(bytes(1 << 16))
     assert sent < most
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_relay_that_ends_while_it_accepts_leaks_no_socket(is_removed: bool) -> None:
+    """The ResourceWarning would fail a later test of a user who makes warnings errors."""
+    is_busy, may_go_on = threading.Event(), threading.Event()
+
+    def processes() -> dict[int, str]:
+        is_busy.set()
+        may_go_on.wait(ANSWER_S)
+        return {}
+
+    with contextlib.ExitStack() as stack:
+        target = stack.enter_context(free_listener())
+        network = stack.enter_context(contextlib.closing(Relays(processes)))
+        relay = free_listener()
+        address = relay.getsockname()
+        network.open("b", relay, port_of(target))
+        stack.enter_context(socket.create_connection(address))
+        assert is_busy.wait(ANSWER_S)
+        late = stack.enter_context(socket.create_connection(address, timeout=ANSWER_S))
+        ended = beside(network.forget, "b") if is_removed else beside(network.close)
+        time.sleep(QUIET_S)  # so that the thread finds both the connection and the call
+        may_go_on.set()
+        ended.result(ANSWER_S)
+        network.close()
+        with contextlib.suppress(ConnectionResetError):
+            assert late.recv(1) == b""
+    gc.collect()
 
 
 def test_a_connection_is_traced_to_its_process() -> None:

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar, cast
 
-from corum.common.system import net, own_process
+from corum.common.system import loops, net, own_process
 
 Address = tuple[str, int]
 GONE: Final = 0
@@ -110,7 +110,17 @@ class Relays:
         """Close a member's relay."""
         server = self._servers.pop(name, None)
         if server is not None:
-            self._do(server.close)
+            closing = self._close_servers([server])
+            asyncio.run_coroutine_threadsafe(closing, self._loop).result(CALL_TIMEOUT_S)
+
+    async def _close_servers(self, servers: Collection[asyncio.Server]) -> None:
+        """asyncio leaks a connection if its server closes before it has a transport."""
+        for server in servers:
+            for listener in server.sockets:
+                loops.remove_reader(self._loop, listener.fileno())
+        await asyncio.sleep(0)
+        for server in servers:
+            server.close()
 
     def close(self) -> None:
         """Close all connections and stop the thread. Idempotent."""
@@ -119,8 +129,7 @@ class Relays:
 
         async def act() -> None:
             self._is_closing = True
-            for server in self._servers.values():
-                server.close()
+            await self._close_servers(list(self._servers.values()))
             await asyncio.sleep(0)  # let newly accepted connections get their `_Half`
             others = asyncio.all_tasks() - {asyncio.current_task()}
             for task in others:
