@@ -20,6 +20,7 @@ from corum.common.values import GIB, MIB
 from corum.member.raft import Entry, EntryType
 from corum.member.wal import DataDir, Wal, WalSnapshot
 from corum.member.wal.segments import write_all
+from corum.operations.moving.machine_checks import LOG_BYTES
 from support.mounts import MountNamespace
 from support.servers import Program, Server
 from support.systems import needs_linux
@@ -122,6 +123,12 @@ class Image:
         done = subprocess.run([*self.wrapper, *AS[who], *write], capture_output=True, check=False)
         assert b"No space left" in done.stderr
         return (self.outside / "rest").stat().st_size
+
+    def run(self, code: str) -> str:
+        """Return what Python code prints that sees the file system as `folder`."""
+        code = f"import pathlib; folder = pathlib.Path({str(self.path)!r})\n{code}"
+        command = [*self.wrapper, sys.executable, "-c", code]
+        return subprocess.check_output(command, text=True).strip()
 
     def close(self) -> None:
         self._namespace.close()
@@ -231,6 +238,38 @@ def test_a_full_segment_does_not_keep_the_space_for_the_next_on_xfs(image: Image
         written = wal.last_index
     with closing(Wal.open(folder, WalSnapshot())) as wal:
         assert wal.last_index == written
+
+
+CHECKS_A_MOVE = """
+from corum.member.wal import DataDir
+from corum.operations.moving.machine_checks import Sizes, check_space
+data = DataDir(folder)
+data.snap.mkdir(parents=True, exist_ok=True)
+print(*(found.topic for found in check_space(data, Sizes(0, 0, 0), has_peers=False)))
+"""
+
+
+def test_a_move_is_refused_if_xfs_only_seems_to_have_the_space(image: Image) -> None:
+    image.mount("xfs", "root")
+    image.leave_available(LOG_BYTES + LEFT_BYTES)
+    assert image.run(CHECKS_A_MOVE) == ""
+    (image.outside / "other").rename(image.outside / "first")
+    image.leave_available(LOG_BYTES - LEFT_BYTES)
+    assert image.run(CHECKS_A_MOVE) == "space"
+
+
+HAS_A_REALTIME_DEVICE = """
+import fcntl, struct
+from corum.common.system.file_system import FileSystem
+fcntl.ioctl = lambda *_: struct.pack("4q", 1, 5_000_000, 0, 0)
+print(FileSystem(folder).usable_bytes())
+"""
+
+
+def test_the_small_device_for_metadata_does_not_limit_a_realtime_xfs(image: Image) -> None:
+    """Few kernels can mount one, so the test imitates its counts."""
+    image.mount("xfs", "root")
+    assert int(image.run(HAS_A_REALTIME_DEVICE)) > 10 * GIB
 
 
 @pytest.mark.long

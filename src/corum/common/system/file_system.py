@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import os
+import struct
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -31,7 +32,7 @@ _ALL_USERS: Final = ["0", "0", "4294967295"]
 _CAP_SYS_RESOURCE: Final = 1 << 24
 _SECTOR_BYTES: Final = 512
 _XFS_COUNTS: Final = 0x80205871
-"""ioctl_xfs_fscounts(2). The first of its four numbers is the free blocks, without any quota."""
+"""ioctl_xfs_fscounts(2). Its numbers begin with the free blocks and the free realtime extents."""
 _BTRFS_START_SYNC: Final = 0x80089418
 _BTRFS_WAIT_SYNC: Final = 0x40089416
 
@@ -48,19 +49,20 @@ class FileSystem:
         self._type, options = _mount_of(self._device)
         self._uses_reserve = _uses_reserve(self._type, options)
 
+    def available_bytes(self) -> int:
+        """Return the free space that any user may fill."""
+        import shutil
+
+        return self._granted_by_xfs(shutil.disk_usage(self._folder).free)
+
     def usable_bytes(self) -> int:
         """Return the free space that this process may fill."""
         if sys.platform == "win32":
-            import shutil
-
-            return shutil.disk_usage(self._folder).free
+            return self.available_bytes()
         disk = os.statvfs(self._folder)
         if not disk.f_blocks:
             raise OSError(errno.ENOTSUP, "the file system reports no size", str(self._folder))
-        available_bytes = disk.f_bavail * disk.f_frsize
-        if self._type == "xfs":
-            with suppress(OSError):
-                return min(self._free_xfs_blocks() * disk.f_frsize, available_bytes)
+        available_bytes = self._granted_by_xfs(disk.f_bavail * disk.f_frsize)
         is_btrfs = not disk.f_files  # also below an overlay. Its other free blocks hold no data
         if not self._uses_reserve or is_btrfs:
             return available_bytes
@@ -83,10 +85,14 @@ class FileSystem:
         with suppress(OSError):
             self._control(_BTRFS_WAIT_SYNC, self._control(_BTRFS_START_SYNC, bytes(8)))
 
-    def _free_xfs_blocks(self) -> int:
-        """The kernel's count is an estimate, which falls below zero on a full disk."""
-        counts = self._control(_XFS_COUNTS, bytes(32))
-        return max(int.from_bytes(counts[:8], sys.byteorder, signed=True), 0)
+    def _granted_by_xfs(self, reported_bytes: int) -> int:
+        """XFS's own count ignores quotas, and can fall below zero on a full disk."""
+        if sys.platform == "linux" and self._type == "xfs":
+            with suppress(OSError):
+                blocks, realtime, _, _ = struct.unpack("4q", self._control(_XFS_COUNTS, bytes(32)))
+                if not realtime:  # otherwise the data may be on that other device
+                    return min(max(blocks, 0) * os.statvfs(self._folder).f_frsize, reported_bytes)
+        return reported_bytes
 
     def _control(self, request: int, argument: bytes) -> bytes:
         if sys.platform != "linux":

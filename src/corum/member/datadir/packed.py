@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 import zlib
 from collections.abc import Generator
 from contextlib import ExitStack, contextmanager
@@ -15,6 +14,7 @@ from typing import IO, Final
 
 from corum.common import progress
 from corum.common.gotext import human_bytes
+from corum.common.system.file_system import FileSystem
 from corum.common.values import MIB
 from corum.member.backend.bbolt.format import MAGIC
 
@@ -121,7 +121,7 @@ def _copy(content: IO[bytes] | BufferedIOBase, kind: str, target: Path) -> None:
     _refuse_archive(chunk)
     if not _is_database(chunk):
         raise CannotUnpack(f"this {kind} file holds no snapshot: unpack it to see what it holds")
-    free_bytes = shutil.disk_usage(target.parent).free
+    free_bytes = FileSystem(target.parent).available_bytes()
     with target.open("wb") as file:
         while chunk:
             if file.tell() + len(chunk) > free_bytes // 2:

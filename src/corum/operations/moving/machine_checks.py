@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -16,6 +15,7 @@ from typing import Final
 
 from corum.common.findings import Finding
 from corum.common.gotext import human_bytes
+from corum.common.system.file_system import FileSystem
 from corum.common.system.fs import DESCRIPTOR_PATHS
 from corum.common.values import MIB, value
 from corum.member.config import Config, images
@@ -66,7 +66,7 @@ def estimate(size_bytes: int, used_bytes: int) -> Sizes:
 
 def check_space(data: DataDir, sizes: Sizes, *, has_peers: bool) -> Iterator[Finding]:
     needed = sizes.needed(has_peers=has_peers)
-    free = shutil.disk_usage(data.snap).free
+    free = FileSystem(data.snap).available_bytes()
     if free < needed:
         fact = f"{data.path} has {human_bytes(free)} free, and needs {human_bytes(needed)}"
         meaning = "The first start converts the database, and keeps the old file."

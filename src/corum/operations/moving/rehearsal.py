@@ -5,7 +5,6 @@ The cluster sees only a client that asks for a hash and a snapshot. No member ru
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -20,6 +19,7 @@ from corum.common import progress
 from corum.common.findings import Finding
 from corum.common.gotext import human_bytes
 from corum.common.system import own_process
+from corum.common.system.file_system import FileSystem
 from corum.common.values import value
 from corum.member.backend import schema
 from corum.member.backend.incoming import convert
@@ -139,7 +139,7 @@ def _convert(snapshot: Path, converted: Path) -> Sizes:
 
 
 def _require_space(folder: Path, wanted: int) -> None:
-    free = shutil.disk_usage(folder).free
+    free = FileSystem(folder).available_bytes()
     needed = wanted + RESERVE_BYTES
     if free < needed:
         raise Refused(f"only {human_bytes(free)} are free, and it needs over {human_bytes(needed)}")

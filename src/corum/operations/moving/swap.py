@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +12,7 @@ from corum.client.errors import ClientError
 from corum.client.options import Options
 from corum.common import versions
 from corum.common.findings import Finding, Topic
+from corum.common.system.file_system import FileSystem
 from corum.common.values import value
 from corum.member.config import Config, images
 from corum.member.daemon.settings import data_dir_of
@@ -244,7 +244,7 @@ def _check_conversion(
             found.append(finding("critical", "rehearsal", fact, meaning))
         else:
             sizes = replace(done.sizes, source=max(size, done.sizes.source))
-            free = shutil.disk_usage(data.snap).free
+            free = FileSystem(data.snap).available_bytes()
             shown = done.details(setup.probe_limit_s, free, sizes.needed(has_peers=has_peers))
             found += done.findings(setup.probe_limit_s)
     if data.has_other_database():
