@@ -10,7 +10,7 @@ import jwt
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509 import NameOID
 
@@ -193,6 +193,14 @@ def test_the_public_key_is_derived_from_a_private_key_or_certificate() -> None:
     assert JwtTokens("ES256", certificate(private), private, 300).identify(token, 0) is not None
 
 
+def test_a_private_rsa_key_may_stand_for_its_public_key() -> None:
+    private = rsa.generate_private_key(65537, 2048).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    token = JwtTokens("RS256", private, private, 300).assign("u", 1, 0)
+    assert JwtTokens("RS256", private, None, 300).identify(token, 0) == Identity("u", 1)
+
+
 def test_a_token_with_a_deeply_nested_header_is_invalid() -> None:
     header = "W1tb" * 5_000  # "[[[" in base64
     assert JwtTokens("ES256", *keys(), 300).identify(f"{header}.e30.e30", 0) is None
@@ -205,6 +213,8 @@ def test_invalid_keys_are_refused() -> None:
         ("ES256", b"nonsense", None),
         ("ES256", public, b"nonsense"),
         ("ES256", private.replace(b"PRIVATE KEY", b"CERTIFICATE"), None),
+        ("ES256", private, public),
+        ("ES256", b"", public),
         ("RS256", public, None),
         ("ES384", public, None),
         ("EdDSA", b"", private),
@@ -252,5 +262,5 @@ def test_the_claims_of_another_issuer_are_judged_as_by_etcd(
     claims: dict[str, object], wanted: Identity | None
 ) -> None:
     payload = json.dumps({"username": "u", "revision": 3} | claims).encode()
-    token = jwt.PyJWS().encode(payload, b"s" * 32, "HS256")
+    token = jwt.PyJWS().encode(payload, jwt.Key.from_secret(b"s" * 32))
     assert JwtTokens("HS256", b"", b"s" * 32, 300).identify(token, 1_000) == wanted
