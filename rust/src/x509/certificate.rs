@@ -178,7 +178,7 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
 pub(super) fn text(value: &Any<'_>) -> String {
     match value.tag() {
         Tag::BmpString => {
-            let units = value.data.chunks_exact(2).map(|u| u16::from_be_bytes([u[0], u[1]]));
+            let units = value.data.as_chunks().0.iter().copied().map(u16::from_be_bytes);
             String::from_utf16_lossy(&units.collect::<Vec<_>>())
         }
         Tag::T61String => value.data.iter().map(|&byte| byte as char).collect(), // as Latin-1

@@ -527,7 +527,7 @@ impl<T, F> Connection<T, F> {
         if !std::mem::replace(&mut self.settings_seen, true) {
             self.peer_streams_max = u32::MAX; // unlimited, unless the settings name a limit
         }
-        for setting in payload.chunks_exact(6) {
+        for setting in payload.as_chunks::<6>().0 {
             let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
             match u16::from_be_bytes([setting[0], setting[1]]) {
                 1 => self.encoder.set_table_bytes(value),
