@@ -116,7 +116,7 @@ test-all: dev native $(GO_PROGRAMS) last-release ## all other tests but the long
 check-systems: dev ## type-check the Rust and the Python for macOS and Windows
 	@$(BIN)/python tools/check_systems.py
 
-test-versions: dev native ## the quick and slow tests on the newest Python, and with the lowest dependencies
+test-versions: dev native ## the quick and slow tests on the oldest Python, with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --profile=local -q --out .build/wheel
 	bash tools/test_versions.sh .build/wheel/*.whl "$(IN_PROCESS)"
 

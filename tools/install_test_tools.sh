@@ -38,12 +38,12 @@ fi
 if [ -d .build/conda/conda-meta ]; then action=install; else action=create; fi
 micromamba "$action" -q -y -p "$PWD/.build/conda" -c conda-forge "${conda[@]}"
 [ -x .build/azurite/node_modules/.bin/azurite-blob ] ||
-  npm install --silent --ignore-scripts --no-audit --prefix .build/azurite azurite@3.35.0
+  npm install --silent --ignore-scripts --no-audit --prefix .build/azurite azurite@3.38.0
 [ -d .build/node-etcd3/node_modules/etcd3 ] ||
   npm install --silent --ignore-scripts --no-audit --prefix .build/node-etcd3 etcd3@1.1.2
 if [ "${1:-}" = --release ]; then
   mvn --quiet --batch-mode --file tests/docs/java/pom.xml -DoutputDirectory="$PWD/.build/jetcd" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
 fi
 
 # Installing these packages would also start their servers.

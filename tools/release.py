@@ -36,8 +36,8 @@ from steps import MICROMAMBA_ADVICE, ROOT, Stamp, StepFailed
 
 RECIPE: Final = ("tools/constraints.txt", "tools/compile_modules.py", "tools/mypyc_source.py")
 """The files that say how modules are compiled."""
-# The Debian package lacks the newest Python until all dependencies have wheels for it.
 PYTHONS: Final = (*debian_package.PYTHONS, "3.15")
+"""Those that get compiled modules: the Pythons of Debian and Ubuntu, and the newest."""
 
 
 class Target(NamedTuple):
@@ -97,9 +97,6 @@ def compile_modules(target: str, pythons: Sequence[str]) -> list[Path]:
     for version in pythons:
         options = []
         if machine != os.uname().machine:  # mypyc writes the same C for both machines
-            if version not in debian_package.PYTHONS:
-                print(f"  runs interpreted on Python {version}, until its dependencies have wheels")
-                continue
             options = [
                 f"--machine={machine}",
                 f"--headers={cross.python_headers(version, machine)}",

@@ -138,7 +138,7 @@ STEPS: Final = {
         _only("released"),
         ignores=(PROGRAMS, "tests/released/expected_failures.md", "tests/released/moved.py"),
     ),
-    "versions": Step("the newest Python, and the lowest dependencies", "make test-versions"),
+    "versions": Step("the oldest Python, with the lowest dependencies", "make test-versions"),
     "simulator": Step("more seeds", "make sim"),
     "planted-bugs": Step("the simulator finds known bugs", "make planted-bugs", _only("sim")),
     "processes": Step(

@@ -14,7 +14,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm # a newer clippy may have new lints, so a commit raises this
+      image: rust:1.100-bookworm # a newer clippy may have new lints, so a commit raises this
       options: --privileged --init # tests make namespaces, and wait for orphans to be reaped
       volumes: ["scratch:/tmp"] # tests mount overlays there, which the image's overlay cannot hold
     timeout-minutes: 90

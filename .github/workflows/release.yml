@@ -27,7 +27,7 @@ jobs:
           - make release-check STEPS="quiet comparison"
     runs-on: ubuntu-24.04
     container: # as in pull-request.yml
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       volumes: ["scratch:/tmp"]
     timeout-minutes: 360
@@ -48,7 +48,7 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     container: # as in pull-request.yml
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       volumes: ["scratch:/tmp"]
     timeout-minutes: 360
@@ -74,7 +74,7 @@ jobs:
     needs: packages
     runs-on: ubuntu-24.04
     container: # as in pull-request.yml
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       volumes: ["scratch:/tmp"]
     timeout-minutes: 180
@@ -113,7 +113,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
+      - run: rustup toolchain install 1.100 --component clippy,rustfmt && rustup default 1.100
       - run: make test
 
   macos:
@@ -130,7 +130,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - uses: actions/download-artifact@v4
         with:
           name: packages
@@ -172,7 +172,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - uses: actions/download-artifact@v4
         with:
           name: packages

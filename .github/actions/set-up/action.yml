@@ -8,11 +8,13 @@ runs:
         go-version-file: tests/go/go.mod
     - uses: actions/setup-node@v4
       with:
-        node-version: 20
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
     - shell: bash
       run: |
         apt-get update
         apt-get install --yes python3-dev python3-venv
+        micromamba create --yes --quiet --prefix /opt/python --channel conda-forge python=3.15
+        echo /opt/python/bin >> "$GITHUB_PATH"
         rustup component add clippy rustfmt
         git config --global --add safe.directory "$PWD"

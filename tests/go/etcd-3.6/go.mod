@@ -1,7 +1,7 @@
 // The release of etcd 3.6 for tests/operations/moving/aging.py.
 module corum.invalid/etcd-3.6
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdutl/v3

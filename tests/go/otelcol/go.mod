@@ -1,7 +1,7 @@
 // The collector for tests/deploy/test_tracing.py.
 module corum.invalid/otelcol
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/open-telemetry/opentelemetry-collector-contrib/exporter/fileexporter v0.165.0
