@@ -164,6 +164,7 @@ def test_json_has_the_same_text(pair: Pair) -> None:
     """Not only the values: field order and spacing too, as scripts with grep and sed need."""
     for verb, path, body in (*REQUESTS["put and range"], *REQUESTS["errors"]):
         go, ours = (server.http(verb, path, body)[1].decode() for server in pair.servers)
+        go = go.replace(', "', ',"').replace(", {", ",{")  # protojson adds these in half its builds
         masks = [re.sub(r'_id":"\d+"', '_id":"N"', text) for text in (go, ours)]
         assert masks[1] == masks[0], path
 

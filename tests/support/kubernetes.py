@@ -7,7 +7,6 @@ import http.client
 import itertools
 import json
 import shutil
-import ssl
 import subprocess
 import sys
 import threading
@@ -15,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from support import servers
-from support.certificates import Authority
+from support.certificates import Authority, trusting
 from support.chart import Manifest
 from support.tools import need
 from support.waiting import WAIT_S, beside, until
@@ -36,8 +35,7 @@ class ApiServer:
         authority = Authority(folder, "ca")
         cert, key = authority.issue("api", "api")
         self.ca_file = authority.file
-        self._context = ssl.create_default_context(cafile=authority.file)
-        self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        self._context = trusting(authority.file)
         (folder / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
         place = {
             "server": f"https://127.0.0.1:{self.port}",

@@ -18,7 +18,7 @@ from typing import Literal
 import corum
 from corum.client.errors import ClientError
 from corum.client.results import Status
-from support.certificates import Authority, mutual_tls_flags
+from support.certificates import Authority, mutual_tls_flags, trusting
 from support.clusters import Cluster
 from support.servers import Program, Server, free_port, ours, plain_environment
 from support.waiting import WAIT_S, agreed_leader, until
@@ -65,8 +65,7 @@ class Production(Cluster):
         return self._certificates[name]
 
     def add(self, program: Program, name: str, *flags: str) -> TlsServer:
-        context = ssl.create_default_context(cafile=self.clients_ca.file)
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        context = trusting(self.clients_ca.file)
         context.load_cert_chain(*self.certificate("root"))
         server = TlsServer(program, self.folder / name, name=name, context=context)
         own = [f"--listen-metrics-urls=http://127.0.0.1:{server.metrics_port}", "--bcrypt-cost=4"]

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from corum import _transport
-from support.certificates import Authority
+from support.certificates import Authority, trusting
 
 from .conftest import EchoServer
 from .test_client import events
@@ -52,8 +52,7 @@ def test_pings_with_tls_are_limited_only_on_request(
     start_server: Callable[..., EchoServer], authority: Authority, is_limited: bool
 ) -> None:
     server = start_server(keepalive_min_time_ms=60_000, keepalive_limits_tls=is_limited)
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     wire = Wire(serve(server, authority), context)
     with wire.socket:
         for _ in range(4):
@@ -115,8 +114,7 @@ def test_third_party_clients_connect_over_tls(server: EchoServer, authority: Aut
     with grpc.secure_channel(address, credentials) as channel:
         message = b"x" * 300_000
         assert channel.unary_unary("/test.Echo/Unary")(message, timeout=10) == message
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     host, port = address.split(":")
     with (
         socket.create_connection((host, int(port)), timeout=10) as plain,
@@ -225,8 +223,7 @@ def test_a_client_certificate_can_be_optional(
 
 def peer_name(address: str, authority: Authority, name: str) -> str:
     """CN of the certificate that the server shows to a client asking for `name`."""
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     context.check_hostname = False
     host, port = address.split(":")
     with (
@@ -277,8 +274,7 @@ def test_the_configured_versions_and_suites_are_negotiated(
     cipher: str | None,
 ) -> None:
     host, port = serve(server, authority, **settings).split(":")
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     with (
         socket.create_connection((host, int(port)), timeout=10) as plain,
         context.wrap_socket(plain, server_hostname="localhost") as sock,
@@ -412,8 +408,7 @@ def test_ssl_cert_dir_adds_authorities(
 
 def test_direct_writes_keep_their_order(server: EchoServer, authority: Authority) -> None:
     server.http = lambda event: server.transport.http_start(event[1], 200, [], is_direct=True)
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     reader = http.client.HTTPSConnection(serve(server, authority), timeout=30, context=context)
     reader.request("GET", "/")
     answer = reader.getresponse()
@@ -434,8 +429,7 @@ def test_bytes_after_close_notify_do_not_hang_the_server(
     address = serve(server, authority)
     incoming = ssl.MemoryBIO()
     outgoing = ssl.MemoryBIO()
-    context = ssl.create_default_context(cafile=authority.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(authority.file)
     tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
     with socket.create_connection(("127.0.0.1", int(address.split(":")[1])), 30) as wire:
         while not tls.version():

@@ -4,7 +4,6 @@ import contextlib
 import json
 import re
 import shlex
-import ssl
 import subprocess
 import time
 import urllib.request
@@ -31,6 +30,7 @@ from corum.client.options import Options
 from corum.operations.home.trust.keys import new_key, public_of
 from operations.moving.test_hand_over import OldAuthority
 from support import kubeadm
+from support.certificates import trusting
 from support.clusters import Cluster
 from support.homes import CORUM, Machines, free_ports, ok, run
 from support.kubernetes import ApiServer, await_listed, await_writes, ready, writing
@@ -127,7 +127,7 @@ def start_as_kubeadm(reader: Reader, program: Program, root: Path) -> None:
     pki = root / kubeadm.PKI
     cert, key = (f"{pki}/apiserver-etcd-client.{ending}" for ending in ("crt", "key"))
     reader.login = {"cacert": f"{pki}/etcd/ca.crt", "cert": cert, "key": key}
-    context = ssl.create_default_context(cafile=pki / "etcd/ca.crt")
+    context = trusting(pki / "etcd/ca.crt")
     context.load_cert_chain(cert, key)
     flags = [
         flag.replace("=/etc/", f"={root}/etc/")
@@ -214,7 +214,7 @@ def start_with_passwords(
             reader.add(Server(program, folder, flags, name=name))
             continue
         flags += f"--cert-file={tls['cert']}", f"--key-file={tls['key']}", "--peer-auto-tls"
-        context = ssl.create_default_context(cafile=tls["cacert"])
+        context = trusting(tls["cacert"])
         reader.add(TlsServer(program, folder, flags, name=name, context=context))
         reader.login = dict(tls)
     reader.old.start(NAMES)

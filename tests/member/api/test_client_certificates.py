@@ -13,6 +13,7 @@ import pytest
 
 from corum.pb import rpc
 from support import homes, production
+from support.certificates import trusting
 from support.servers import Program, free_port
 from support.waiting import WAIT_S
 
@@ -20,8 +21,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 
 def context_of(cluster: production.Production, name: str | None) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=cluster.clients_ca.file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = trusting(cluster.clients_ca.file)
     if name is not None:
         context.load_cert_chain(*cluster.certificate(name))
     return context

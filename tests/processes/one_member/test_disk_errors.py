@@ -293,7 +293,8 @@ def test_a_partial_write_is_repeated_in_full_once_space_is_free(
     with servers.running(our_program, tmp_path / "server") as server:
         writes = Writes(server)
         with Client(server.endpoint) as client:
-            before = resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (350_000, -1))
+            limits = (350_000, resource.RLIM_INFINITY)
+            before = resource.prlimit(server.pid, resource.RLIMIT_FSIZE, limits)
             until(lambda: not writes.put(client, value))
             assert "no free space for the log" in server.log()
             assert not writes.put(client, value)

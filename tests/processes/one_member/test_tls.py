@@ -17,7 +17,7 @@ import pytest
 from corum import Client, Tls
 from corum.client.errors import ClientError
 from support import servers
-from support.certificates import Authority
+from support.certificates import Authority, trusting
 from support.clusters import Cluster, call
 from support.waiting import until
 
@@ -123,7 +123,7 @@ def test_peers_talk_over_tls_with_go_among_them(
 def peer_status(server: servers.Server, authority: Authority, pair: tuple[str, str]) -> int:
     """The status with which the peer port answers a client with this certificate; 0 if it closes
     the connection."""
-    context = ssl.create_default_context(cafile=authority.file)
+    context = trusting(authority.file)
     context.load_cert_chain(*pair)
     connection = HTTPSConnection("127.0.0.1", server.peer_port, context=context, timeout=60)
     try:
@@ -273,7 +273,7 @@ def test_refused_handshakes_are_logged(
     files, peer_files = (
         (f"--{prefix}cert-file={cert}", f"--{prefix}key-file={key}") for prefix in ("", "peer-")
     )
-    stranger = ssl.create_default_context(cafile=Authority(tmp_path, "other").file)
+    stranger = trusting(Authority(tmp_path, "other").file)
     member = SecureServer(
         our_program, tmp_path / "member", (*files, *peer_files), peer_scheme="https"
     )

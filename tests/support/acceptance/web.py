@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 
 from support.acceptance.expect import Fail, same_json
-from support.certificates import Authority
+from support.certificates import Authority, trusting
 from support.waiting import WAIT_S
 
 
@@ -90,11 +90,7 @@ def request(method, url, body=None, headers=None, timeout=WAIT_S, follow=True, c
     server's certificate is checked, with / without the client's own."""
     u = urllib.parse.urlsplit(url)
     if u.scheme == "https":
-        tls = (
-            ssl._create_unverified_context()
-            if cert is None
-            else ssl.create_default_context(cafile=tls_file("ca.pem"))
-        )
+        tls = ssl._create_unverified_context() if cert is None else trusting(tls_file("ca.pem"))
         if cert is not False:
             tls.load_cert_chain(tls_file("client.pem"), tls_file("client.key"))
         conn = http.client.HTTPSConnection(u.hostname, u.port, timeout=timeout, context=tls)
