@@ -20,6 +20,7 @@ install=("$python" -m pip install -q --disable-pip-version-check)
   xargs -d '\n' "${install[@]}" -c "$work/lowest.txt" ruff
 "${install[@]}" --no-deps --force-reinstall "$wheel"
 
-"$python" -m pytest -q -n 2 --dist=loadfile -m "$quick" --ignore tests/recipes \
+# The lowest `cryptography` cannot make the tests' certificate with RSA-PSS.
+"$python" -m pytest -q -n 2 --dist=loadfile -m "$quick" -k "not RSA-PSS" --ignore tests/recipes \
   --ignore tests/test_import_cycles.py --ignore tests/docs/test_site_files.py # need the linters
 "$python" -m pytest -q -n 3 --dist=loadfile tests/recipes tests/install/test_commands.py
