@@ -51,8 +51,8 @@ def javascript(source: str, folder: Path) -> str:
 
 @pytest.mark.parametrize("build", [go, javascript, pytest.param(java, marks=pytest.mark.long)])
 def test_the_example_runs_with_and_without_tls(site: Site, tmp_path: Path, build: Build) -> None:
-    plain, lines_for_tls = blocks(build.__name__)
-    secure = re.sub(r".*\bconfig :?= .*\n", lambda line: line[0] + lines_for_tls, plain)
+    plain, *lines_for_tls = blocks(build.__name__)
+    secure = re.sub(r".*\bconfig :?= .*\n", lambda line: line[0] + "".join(lines_for_tls), plain)
     [shown] = blocks("text")
     for name in ("plain", "secure"):
         (tmp_path / name).mkdir()
