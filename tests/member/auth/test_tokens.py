@@ -206,6 +206,14 @@ def test_a_token_with_a_deeply_nested_header_is_invalid() -> None:
     assert JwtTokens("ES256", *keys(), 300).identify(f"{header}.e30.e30", 0) is None
 
 
+def test_the_error_for_swapped_key_files_names_the_option() -> None:
+    public, private = keys()
+    for wrong in (public, certificate(private)):
+        for other in (private, b""):
+            with pytest.raises(TokenOptionsError, match="priv-key"):
+                JwtTokens("ES256", other, wrong, 300)
+
+
 def test_invalid_keys_are_refused() -> None:
     """The member refuses to start, instead of failing at the first login."""
     public, private = keys()
@@ -213,8 +221,6 @@ def test_invalid_keys_are_refused() -> None:
         ("ES256", b"nonsense", None),
         ("ES256", public, b"nonsense"),
         ("ES256", private.replace(b"PRIVATE KEY", b"CERTIFICATE"), None),
-        ("ES256", private, public),
-        ("ES256", b"", public),
         ("RS256", public, None),
         ("ES384", public, None),
         ("EdDSA", b"", private),
@@ -262,5 +268,6 @@ def test_the_claims_of_another_issuer_are_judged_as_by_etcd(
     claims: dict[str, object], wanted: Identity | None
 ) -> None:
     payload = json.dumps({"username": "u", "revision": 3} | claims).encode()
-    token = jwt.PyJWS().encode(payload, jwt.Key.from_secret(b"s" * 32))
+    key = jwt.Key.from_secret(b"s" * 32) if hasattr(jwt, "Key") else b"s" * 32
+    token = jwt.PyJWS().encode(payload, key, "HS256")
     assert JwtTokens("HS256", b"", b"s" * 32, 300).identify(token, 1_000) == wanted
