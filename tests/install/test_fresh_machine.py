@@ -90,8 +90,8 @@ def test_make_run_and_make_test_work_with_an_old_rust_and_without_one(checkout):
     with checkout.make("run") as running:
         running.wait_for("Rust 1.63 is too old", BUILD_S)
         running.wait_for("Building the Rust extension", BUILD_S)
-        compiled = checkout.root / "rust/target/quick/deps"
-        waiting.until(lambda: any(compiled.glob("*.rlib")), timeout_s=BUILD_S)
+        compiled = checkout.root / "rust/target/quick"
+        waiting.until(lambda: any(compiled.rglob("*.rlib")), timeout_s=BUILD_S)
     assert "Interrupted" in running.output
     assert "Downloading Rust" not in run_and_put(checkout)
 
