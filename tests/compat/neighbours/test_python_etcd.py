@@ -31,6 +31,12 @@ SHIMS = {
     # nose is gone from newer Pythons; all that is used of it is a mark.
     "nose/__init__.py": "",
     "nose/tools.py": "def nottest(f):\n    return f\n",
+    # Its tests use a name and a default that newer Pythons lack.
+    "old_python.py": """
+import multiprocessing, unittest
+unittest.TestCase.assertEquals = unittest.TestCase.assertEqual
+multiprocessing.set_start_method("fork")
+""",
     # Its helper sleeps two seconds after each start, which a busy machine does not keep.
     "patient.py": """
 import time, urllib.request
@@ -72,7 +78,7 @@ def test_the_python_etcd_test_suite_passes(foreign: Foreign, tmp_path: Path) -> 
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
     argv = [str(foreign.python), "-m", "pytest", "-q", "-rA", "-W", "ignore", "-p", "patient"]
-    argv += ["-p", "no:cacheprovider", "--tb=short", "--pyargs"]
+    argv += ["-p", "old_python", "-p", "no:cacheprovider", "--tb=short", "--pyargs"]
     argv += ["etcd.tests.test_auth", "etcd.tests.integration.test_simple"]
     environment = foreign.environment(PYTHONPATH=str(tmp_path))
     done = subprocess.run(
