@@ -33,6 +33,12 @@ EDITS = (
         'with client.watch("other")',
         'client.get("other")\n    with client.watch("other")',
     ),
+    # The tests' own certificates lack the key identifiers that Python 3.13 began to require.
+    (
+        "support/acceptance/web.py",
+        "if cert is not False:",
+        "tls.verify_flags &= ~ssl.VERIFY_X509_STRICT\n        if cert is not False:",
+    ),
 )
 """Each replaces a text in a file, so that the rest of a test still runs."""
 
