@@ -7,7 +7,6 @@ import re
 import shutil
 import stat
 import subprocess
-import sys
 import zipfile
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -85,7 +84,7 @@ class MacOS:
         target = f"{self._processor.zig_name}-macos.{OLDEST}"
         for command in ("", *archive_folder.COMMANDS):
             names = {"PYTHON": f"python{self._python}", "FOLDER": top.name, "COMMAND": command}
-            words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", target]
+            words = [*cross.CC, "-target", target]
             words += [f'-D{name}="{text}"' for name, text in names.items()]
             file = top / (command or "runtime/bin/python3")
             subprocess.run([*words, SOURCES / "launcher_macos.c", "-o", file], check=True)

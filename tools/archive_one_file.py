@@ -13,7 +13,6 @@ import marshal
 import re
 import struct
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -70,7 +69,7 @@ class Packer:
         digest = hashlib.sha256()
         for file in sorted(self._runtime.rglob("*.so*")):
             digest.update(file.read_bytes())
-        words = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-pie", "-target", target]
+        words = [*cross.CC, "-pie", "-target", target]
         words += [f'-DLIBRARIES="corum-libraries-{digest.hexdigest()[:12]}"']
         words += [f"-I{headers}", f"-I{self._runtime}", SOURCES / "one_file.c", "-o", self._head]
         subprocess.run(words, check=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 import zipfile
 from pathlib import Path
 from typing import Final
@@ -78,7 +77,7 @@ class Windows:
 
 
 def compile_c(source: Path, out: Path, *options: str) -> None:
-    zig = [sys.executable, "-m", "ziglang", "cc", "-s", "-O2", "-target", "x86_64-windows-gnu"]
+    zig = [*cross.CC, "-target", "x86_64-windows-gnu"]
     subprocess.run([*zig, source, *options, "-o", out], check=True)
 
 

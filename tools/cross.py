@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,7 @@ from steps import BUILD, StepFailed, conda, succeeds
 FOLDER: Final = BUILD / "cross"
 CONDA_RUST: Final = "1.94.0"  # conda-forge has the foreign libraries for some versions only
 OPENSSL: Final = "openssl=3.5"
+CC: Final = (sys.executable, "-m", "ziglang", "cc", "-std=gnu23", "-s", "-O2")
 """For the archives' Python: the long-term series, which gets security fixes until April 2030."""
 WINDOWS: Final = "x86_64-pc-windows-gnu"
 """conda-forge lacks its standard library, so cargo builds that from its source."""

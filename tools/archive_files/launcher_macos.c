@@ -20,15 +20,15 @@
 enum { CANNOT_RUN = 126, NOT_FOUND = 127, SUFFIX_MAX = 64 };
 
 /* Write this program's path without symbolic links, so that an upgrade cannot change the files
- * that a running member imports. Returns 0 on failure. */
-static int find_self(char *path) {
+ * that a running member imports. Returns false on failure. */
+static bool find_self(char *path) {
     char started[2 * PATH_MAX]; /* the working directory, and the path as it was typed */
     uint32_t size = sizeof started;
     return _NSGetExecutablePath(started, &size) == 0 && realpath(started, path);
 }
 
 /* Python obeys this one variable in spite of -I. sitecustomize.py restores it. */
-static void hide_executable_variable(void) {
+static void hide_executable_variable() {
     const char *text = getenv("PYTHONEXECUTABLE");
     if (text) {
         setenv("_CORUM_PYTHONEXECUTABLE", text, 1);
@@ -39,7 +39,7 @@ static void hide_executable_variable(void) {
 int main(int argc, char **argv) {
     static char self[PATH_MAX];
     static char python[PATH_MAX + SUFFIX_MAX], isolated[sizeof python], script[sizeof python];
-    const int is_command = COMMAND[0] != '\0';
+    const bool is_command = COMMAND[0] != '\0';
     char **words = calloc(argc + 4, sizeof *words);
     if (!words || !find_self(self)) {
         perror("corum: cannot find this command's folder");

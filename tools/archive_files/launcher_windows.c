@@ -16,12 +16,12 @@ enum { CANNOT_RUN = 126, NOT_FOUND = 127, PATH_CHARS = 32768 };
 static wchar_t self[PATH_CHARS];
 
 /* Return this program's folder, also if it was started through a symbolic link. */
-static const wchar_t *find_folder(void) {
+static const wchar_t *find_folder() {
     wchar_t *path = self;
-    if (!GetModuleFileNameW(NULL, self, PATH_CHARS)) return NULL;
+    if (!GetModuleFileNameW(nullptr, self, PATH_CHARS)) return nullptr;
     if (GetFileAttributesW(self) & FILE_ATTRIBUTE_REPARSE_POINT) {
-        HANDLE file = CreateFileW(self, 0, FILE_SHARE_READ, NULL, OPEN_EXISTING, 0, NULL);
-        if (!GetFinalPathNameByHandleW(file, self, PATH_CHARS, 0)) return NULL;
+        HANDLE file = CreateFileW(self, 0, FILE_SHARE_READ, nullptr, OPEN_EXISTING, 0, nullptr);
+        if (!GetFinalPathNameByHandleW(file, self, PATH_CHARS, 0)) return nullptr;
         CloseHandle(file);
         if (self[5] == L':') path += wcslen(L"\\\\?\\");
     }
@@ -36,7 +36,7 @@ static wchar_t *joined(const wchar_t *folder, const wchar_t *rest) {
 }
 
 /* Python obeys this one variable even when it is isolated. sitecustomize.py restores it. */
-static void hide_executable_variable(void) {
+static void hide_executable_variable() {
     const wchar_t *text = _wgetenv(L"PYTHONEXECUTABLE");
     if (text) {
         _wputenv_s(L"_CORUM_PYTHONEXECUTABLE", text);
@@ -59,8 +59,8 @@ int wmain(int argc, wchar_t **argv) {
         return NOT_FOUND;
     }
     AddDllDirectory(joined(folder, L"\\runtime"));
-    HMODULE python = LoadLibraryExW(library, NULL, LOAD_LIBRARY_SEARCH_DEFAULT_DIRS);
-    int (*run)(int, wchar_t **) = python ? (void *)GetProcAddress(python, "Py_Main") : NULL;
+    HMODULE python = LoadLibraryExW(library, nullptr, LOAD_LIBRARY_SEARCH_DEFAULT_DIRS);
+    int (*run)(int, wchar_t **) = python ? (void *)GetProcAddress(python, "Py_Main") : nullptr;
     if (!run) {
         fprintf(stderr, COMMAND " cannot load " PYTHON " (error %lu).\n", GetLastError());
         return CANNOT_RUN;

@@ -20,7 +20,7 @@
 
 #define UNPACK "--unpack-libraries"
 /* libpython is opened at run time, so the linker cannot resolve its symbols. */
-#define PY(name) (*(__typeof__(&name))dlsym(RTLD_DEFAULT, #name))
+#define PY(name) (*(typeof(&name))dlsym(RTLD_DEFAULT, #name))
 
 enum { CANNOT_RUN = 126, CHUNK_BYTES = 128 * 1024 };
 
@@ -37,47 +37,47 @@ static struct {
 static int self = -1; /* stays open, so that a process keeps its release when its file is replaced */
 static char self_path[PATH_MAX], folder[PATH_MAX + sizeof LIBRARIES];
 static uid_t self_owner;
-static int has_folder;
+static bool has_folder;
 
-static int read_self(void *into, size_t size, off_t start) {
+static bool read_self(void *into, size_t size, off_t start) {
     errno = EIO; /* for a short read */
     return pread(self, into, size, start) == (ssize_t)size;
 }
 
-static int open_self(const char *path) {
+static bool open_self(const char *path) {
     struct stat file;
     const int first = open(path, O_RDONLY | O_CLOEXEC);
-    if (first < 0) return 0;
+    if (first < 0) return false;
     self = fcntl(first, F_DUPFD_CLOEXEC, 3); /* not in the place of a closed stdin */
     close(first);
     if (fstat(self, &file) || !read_self(&trailer, sizeof trailer, file.st_size - sizeof trailer) ||
         memcmp(trailer.magic, "corum-1", sizeof trailer.magic)) {
         close(self);
-        return 0;
+        return false;
     }
     /* `realpath` fails for a file that has been replaced. */
-    if (!realpath(path, self_path) && readlink(path, self_path, sizeof self_path - 1) < 0) return 0;
+    if (!realpath(path, self_path) && readlink(path, self_path, sizeof self_path - 1) < 0) return false;
     char *mark = strrchr(self_path, ' ');
     if (mark && strcmp(mark, " (deleted)") == 0) *mark = '\0';
     char copy[PATH_MAX];
     snprintf(folder, sizeof folder, "%s/" LIBRARIES, dirname(strcpy(copy, self_path)));
     self_owner = file.st_uid;
-    return 1;
+    return true;
 }
 
 /* Otherwise, any user could put code beside a command in /tmp. */
-static int is_folder_trusted(void) {
+static bool is_folder_trusted() {
     struct stat found;
     errno = EPERM;
     return lstat(folder, &found) == 0 && S_ISDIR(found.st_mode) && !(found.st_mode & 022) &&
            (found.st_uid == self_owner || found.st_uid == 0);
 }
 
-static int read_library(uint64_t number, struct library *library) {
+static bool read_library(uint64_t number, struct library *library) {
     return read_self(library, sizeof *library, trailer.libraries_start + number * sizeof *library);
 }
 
-static int copy_library(const struct library *library, int out) {
+static bool copy_library(const struct library *library, int out) {
     char *chunk = malloc(CHUNK_BYTES);
     uint64_t done = 0;
     while (chunk && done < library->size) {
@@ -122,11 +122,11 @@ static void share_pages(const struct library *library, void *handle, int copy) {
 static void *open_copy(const struct library *library, int flags, char *path) {
     static int opened;
     const int copy = memfd_create(library->name, MFD_CLOEXEC);
-    if (copy < 0) return NULL;
+    if (copy < 0) return nullptr;
     /* `dlopen` remembers a library by its path, and descriptors repeat. More slashes keep it new. */
     char *end = stpcpy(path, "/proc/self/fd/");
     sprintf((char *)memset(end, '/', opened) + opened, "%d", copy);
-    void *handle = copy_library(library, copy) ? dlopen(path, flags) : NULL;
+    void *handle = copy_library(library, copy) ? dlopen(path, flags) : nullptr;
     if (handle) {
         opened++;
         share_pages(library, handle, copy);
@@ -136,63 +136,63 @@ static void *open_copy(const struct library *library, int flags, char *path) {
 }
 
 /* A library would look for these in its RPATH first, which may lead anywhere from its new place. */
-static void open_glibc(void) {
+static void open_glibc() {
     const char *names[] = {"libm.so.6", "librt.so.1", "libutil.so.1"};
-    void *volatile linked = pthread_create; /* before glibc 2.34, libpthread should be there first */
-    (void)linked;
+    /* Before glibc 2.34, libpthread should be there first. */
+    [[maybe_unused]] void *volatile linked = pthread_create;
     for (size_t n = 0; n < sizeof names / sizeof *names; n++) dlopen(names[n], RTLD_LAZY | RTLD_GLOBAL);
 }
 
 static char path[sizeof folder + sizeof(struct library)];
 
-/* Open a library once, and leave in `path` how `dlopen` finds it again. Returns NULL or an error. */
+/* Open a library once, and leave in `path` how `dlopen` finds it again. Returns nullptr or an error. */
 static const char *open_library(uint64_t number, int flags) {
     static char error[sizeof path]; /* the next `dlsym` frees the text of `dlerror` */
     struct library library;
     dlerror();
     if (!read_library(number, &library)) return strerror(errno);
     snprintf(path, sizeof path, "%s/%s", folder, library.name);
-    const int is_unpacked = has_folder && access(path, R_OK) == 0;
-    if (is_unpacked ? dlopen(path, flags) : open_copy(&library, flags, path)) return NULL;
+    const bool is_unpacked = has_folder && access(path, R_OK) == 0;
+    if (is_unpacked ? dlopen(path, flags) : open_copy(&library, flags, path)) return nullptr;
     const char *cause = dlerror();
     snprintf(error, sizeof error, "%s: %s", library.name, cause ? cause : strerror(errno));
     return error;
 }
 
 /* Write the libraries as ordinary files. Those that other processes use are replaced, not changed. */
-static int unpack(void) {
+static bool unpack() {
     char partial[sizeof path];
     struct library library;
     umask(022);
-    if ((mkdir(folder, 0755) && errno != EEXIST) || !is_folder_trusted()) return 0;
+    if ((mkdir(folder, 0755) && errno != EEXIST) || !is_folder_trusted()) return false;
     snprintf(partial, sizeof partial, "%s/.partial-%d", folder, getpid());
     for (uint64_t number = 0; number < trailer.library_count; number++) {
-        if (!read_library(number, &library)) return 0;
+        if (!read_library(number, &library)) return false;
         snprintf(path, sizeof path, "%s/%s", folder, library.name);
         const int out = open(partial, O_WRONLY | O_CREAT | O_TRUNC, 0755);
         if (out < 0 || !copy_library(&library, out) || fsync(out) || close(out) || rename(partial, path)) {
             const int cause = errno;
             unlink(partial);
             errno = cause;
-            return 0;
+            return false;
         }
     }
-    return 1;
+    return true;
 }
 
 /* The GIL, which these calls keep, protects `path`. */
-static PyObject *load(PyObject *module, PyObject *number) {
+static PyObject *load(PyObject *, PyObject *number) {
     const char *cause = open_library(PY(PyLong_AsLong)(number), RTLD_NOW);
     return cause ? PY(PyErr_Format)(PY(PyExc_ImportError), "%s", cause) : PY(PyUnicode_DecodeFSDefault)(path);
 }
 
-static PyObject *locate(PyObject *module, PyObject *unused) {
+static PyObject *locate(PyObject *, PyObject *) {
     return PY(Py_BuildValue)("yiKK", self_path, self, trailer.index_start, trailer.index_size);
 }
 
-static PyObject *create_module(void) {
-    static PyMethodDef functions[] = {{"load", load, METH_O}, {"locate", locate, METH_NOARGS}, {0}};
-    static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "_one_file", NULL, -1, functions};
+static PyObject *create_module() {
+    static PyMethodDef functions[] = {{"load", load, METH_O}, {"locate", locate, METH_NOARGS}, {}};
+    static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "_one_file", nullptr, -1, functions};
     return PY(PyModule_Create2)(&definition, PYTHON_API_VERSION);
 }
 
