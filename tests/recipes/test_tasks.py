@@ -842,6 +842,8 @@ with corum.Client(sys.argv[1], timeout_s=60) as client, Session(client) as sessi
     for number in range(60):
         assert tasks.wait(f"new{number}", 60) == b"new%d" % number
 """
+ON_NEW_PYTHON = {"758bc3a": "from corum.recipes._sync.runtime import Guard; Guard.locked = None"}
+"""From Python 3.14 on, `Condition` looks up `locked`, which this release's lock lacks."""
 
 
 @pytest.mark.long  # it needs builds of the earlier releases
@@ -852,7 +854,8 @@ def test_an_earlier_release_shares_a_queue(
     python = Path(released(commit).argv[0]).with_name("python")
     tasks = Tasks(client, name)
     tasks.submit("first", "first")
-    with subprocess.Popen([python, "-c", EARLIER, endpoint, name]) as earlier:
+    program = ON_NEW_PYTHON.get(commit, "") + EARLIER
+    with subprocess.Popen([python, "-c", program, endpoint, name]) as earlier:
         until(lambda: client.get(f"{name}/done/first"))
         for number in range(61):
             if number < 60:

@@ -12,7 +12,7 @@ PACKAGES = {
     "etcd3": ["etcd3==0.12.0", "protobuf<4", "tenacity<7"],
     "openapi": ["openapi-python-client>=0.26,<1"],
     "aetcd": ["aetcd==1.0.0"],
-    "ansible": ["ansible==12.3.0"],
+    "ansible": ["ansible==15.1.0"],
     "apscheduler": ["apscheduler==3.11.4"],
 }
 

@@ -67,7 +67,7 @@ def test_a_recovery_that_release_0_5_left_half_done_is_finished(
         lose(m3)  # m2 runs on, until the recovery stops it
         command = killed_before(m1.data_dir / name, Path(earlier.argv[0]).parent)
         words = ("recover", "--yes", "--from=m1", "--", *m1.argv()[1:])
-        until(lambda: m2.http("GET", "/readyz")[0] != 200)
+        until(lambda: m2.http("GET", "/readyz")[0] != 200, tolerating=(TimeoutError,))
         done = subprocess.run([*command, *words], env=cluster.environment(), cwd=cluster.folder)
         assert done.returncode == -signal.SIGKILL
         m2.wait()
