@@ -18,8 +18,8 @@ from steps import BUILD, StepFailed, conda, succeeds
 FOLDER: Final = BUILD / "cross"
 CONDA_RUST: Final = "1.94.0"  # conda-forge has the foreign libraries for some versions only
 OPENSSL: Final = "openssl=3.5"
-CC: Final = (sys.executable, "-m", "ziglang", "cc", "-std=gnu23", "-s", "-O2")
 """For the archives' Python: the long-term series, which gets security fixes until April 2030."""
+CC: Final = (sys.executable, "-m", "ziglang", "cc", "-std=gnu23", "-s", "-O2")
 WINDOWS: Final = "x86_64-pc-windows-gnu"
 """conda-forge lacks its standard library, so cargo builds that from its source."""
 
