@@ -206,7 +206,7 @@ def test_a_member_can_write_what_it_expects_and_then_delete(
                 is_refused = not writes_mib(client, next(numbers))
                 return is_refused and metric(server, SPARE) < 4 * MIB
 
-            until(is_full, complaint=server.tail)
+            until(is_full, complaint=lambda: f"{metric(server, SPARE)} spare\n{server.tail()}")
             client.delete("/data/00", prefix=True)
             client.delete("/data/01", prefix=True)
             client.compact(client.status().header.revision, physical=True)
