@@ -18,6 +18,8 @@ from corum.client.errors import ResourceExhausted
 from corum.client.requests import put
 from corum.common.values import GIB, MIB
 from corum.member.raft import Entry, EntryType
+from corum.member.server.space.majority import has_recovered
+from corum.member.server.space.sizes import Sizes
 from corum.member.wal import DataDir, Wal, WalSnapshot
 from corum.member.wal.segments import write_all
 from corum.operations.moving.machine_checks import LOG_BYTES
@@ -200,11 +202,14 @@ def test_a_member_can_write_what_it_expects_and_then_delete(
             first_bytes = database.stat().st_size
 
             def is_full() -> bool:
-                """Writes are also refused until the member has measured the last ones."""
+                """Whether the alarm stays. It also comes before the last writes are measured."""
                 if kind == "overlay on btrfs":  # there the member cannot ask btrfs to commit
                     image.available_bytes()
                 is_refused = not writes_mib(client, next(numbers))
-                return is_refused and metric(server, SPARE) < 4 * MIB
+                spare_bytes = int(metric(server, SPARE))
+                return is_refused and not has_recovered(
+                    spare_bytes, database.stat().st_size, Sizes()
+                )
 
             until(is_full, complaint=lambda: f"{metric(server, SPARE)} spare\n{server.tail()}")
             client.delete("/data/00", prefix=True)
