@@ -163,7 +163,9 @@ class Node:
             self.reads.confirmed,
         )
         defragmentation = self.maintenance.defragmentation
-        self.disk_poll = DiskPoll(context, stores, self.space, self.disk, defragmentation, driver)
+        self.disk_poll = DiskPoll(
+            context, stores, self.space, self.disk, defragmentation, driver, self.proposals
+        )
         skipped = self.committed_entries.skipped
         self.snapshotting = Snapshotting(context, stores.v2, commits, skipped, driver)
         self.damage = Damage(context, cluster.handover)

@@ -20,6 +20,7 @@ from support.lone_member import Member
 
 SHORT = (200, b"-1")
 AMPLE = (200, b"%d" % GIB)
+VAST = (200, b"%d" % (9 * GIB))
 GO = (404, b"404 page not found")
 DOWN = (0, b"")
 
@@ -114,8 +115,7 @@ def test_writes_use_up_the_last_report_of_a_member_that_has_just_stopped(
 @pytest.mark.parametrize("calm_s", range(8, 12))
 def test_a_silent_member_is_noticed_in_time_however_much_space_all_had(calm_s: int) -> None:
     nodes = on_disks(9 * GIB, 3)
-    vast = (200, b"%d" % (9 * GIB))
-    assert not has_alarm(nodes, vast, vast, seconds=calm_s)
+    assert not has_alarm(nodes, VAST, VAST, seconds=calm_s)
     assert has_alarm(nodes, SHORT, DOWN, seconds=6)
 
 
@@ -156,6 +156,43 @@ def test_a_write_that_would_take_the_reserve_is_refused() -> None:
     nodes.put(1, b"small")
     assert nodes.put(1, bytes(MIB * 3 // 4))() == errors.NO_SPACE.text
     assert nodes.value(1) == b"small"
+
+
+def write_burst(nodes: Nodes, at: int) -> None:
+    """Write 5 MiB between two rounds of member 1."""
+    run(nodes, VAST, VAST, seconds=3)
+    answer_questions(nodes, VAST, VAST)
+    for _ in range(5):
+        nodes.put(at, bytes(MIB))
+
+
+def answer_next_round(nodes: Nodes, spare_bytes: int) -> None:
+    while not any(post.path == SPARE_PATH for post in nodes[1].peers.posts):
+        nodes.run(100)
+    answer = (200, b"%d" % spare_bytes)
+    answer_questions(nodes, answer, answer)
+
+
+@pytest.mark.parametrize(("leader", "writer"), [(1, 1), (1, 2), (2, 1), (2, 2)])
+def test_applied_writes_do_not_count_again_when_another_program_takes_the_disks(
+    leader: int, writer: int
+) -> None:
+    nodes = on_disks(9 * GIB, 3)
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=leader)
+    write_burst(nodes, writer)
+    answer_next_round(nodes, 4 * MIB)
+    assert nodes.put(1)() != errors.NO_SPACE.text
+    assert nodes.value(1) == b"v"
+
+
+@pytest.mark.parametrize(("leader", "writer"), [(1, 1), (1, 2), (2, 1)])
+def test_writes_that_are_under_way_count_against_the_next_report(leader: int, writer: int) -> None:
+    nodes = on_disks(9 * GIB, 3)
+    nodes.ask(1, MAINTENANCE + "MoveLeader", targetID=leader)
+    nodes.loses = lambda message: message.sender == leader and bool(message.entries)
+    write_burst(nodes, writer)
+    answer_next_round(nodes, 4 * MIB)
+    assert nodes.put(1)() == errors.NO_SPACE.text
 
 
 @pytest.mark.parametrize(("raiser", "stays"), [(AMPLE, True), ((200, b"%d" % FULL), False)])

@@ -14,6 +14,7 @@ from typing import Final
 
 from corum.common.values import GIB, NS_PER_S
 from corum.member.server.core.context import NodeContext
+from corum.member.server.core.proposals import Proposals
 from corum.member.server.core.space import Space
 from corum.member.server.core.stores import Stores
 from corum.member.server.core.tasks import Task
@@ -84,6 +85,7 @@ class DiskPoll:
         disk: DiskSpace,
         defragmentation: Defragmentation,
         driver: Driver,
+        proposals: Proposals,
     ) -> None:
         self._state = context.state
         self._limits = context.state.limits
@@ -98,6 +100,7 @@ class DiskPoll:
         self._disk = disk
         self._defragmentation = defragmentation
         self._driver = driver
+        self._proposals = proposals
         self._reading: DiskReading | None = None
         """With None, the disk counts as unlimited."""
         self._is_measured = context.config.measure_disk is None
@@ -107,6 +110,8 @@ class DiskPoll:
         """The largest store that an asker has had, of those that this member has yet to reach."""
         self._voters: defaultdict[int, _Voter] = defaultdict(_Voter)
         self._next_ns = self._next_bytes = self._round_bytes = self._rest_end_ns = 0
+        self._applied_bytes = 0
+        """The counter of writes when none was last under way."""
         self.task = Task(self._step, follows_entries=True)
 
     def answer(self, size_header: str) -> int | None:
@@ -167,10 +172,13 @@ class DiskPoll:
 
     def _step(self, now_ns: int) -> None:
         written = self._space.written_bytes()
+        if not self._has_writes_under_way():
+            self._applied_bytes = written
         if now_ns < self._next_ns and written < self._next_bytes:
             return
-        # The writes since the last round may not have reached a backend yet.
-        included, self._round_bytes = self._round_bytes, written
+        # The answers include the applied writes. Others since the last round may be missing.
+        included = max(self._applied_bytes, self._round_bytes)
+        self._round_bytes = written
         self._next_ns = now_ns + INTERVAL_NS
         self._next_bytes = UNLIMITED
         asked: list[int] = [self._local]
@@ -187,6 +195,10 @@ class DiskPoll:
                 voter.is_awaited = True
                 voter.keys_at_question = self._store.keys_total
                 self._ask(member, voter, included)
+
+    def _has_writes_under_way(self) -> bool:
+        last_index = self._driver.raft.log.last_index
+        return self._state.applied_index < last_index or bool(self._proposals.waiting)
 
     def _may_rest(self, written: int) -> bool:
         for voter in self._voters.values():
