@@ -18,6 +18,8 @@ from corum.client.errors import ResourceExhausted
 from corum.client.requests import put
 from corum.common.values import GIB, MIB
 from corum.member.raft import Entry, EntryType
+from corum.member.server.space.majority import has_recovered
+from corum.member.server.space.sizes import Sizes
 from corum.member.wal import DataDir, Wal, WalSnapshot
 from corum.member.wal.segments import write_all
 from corum.operations.moving.machine_checks import LOG_BYTES
@@ -198,10 +200,19 @@ def test_a_member_can_write_what_it_expects_and_then_delete(
             until(lambda: metric(server, SPARE) < 10 * GIB)
             expected_bytes = metric(server, SPARE)
             first_bytes = database.stat().st_size
-            while writes_mib(client, next(numbers)):
+            assert writes_mib(client, next(numbers)), "the measured writes count again"
+
+            def is_full() -> bool:
+                """Whether the alarm stays. It also comes if a measurement is slow."""
                 if kind == "overlay on btrfs":  # there the member cannot ask btrfs to commit
                     image.available_bytes()
-            until(lambda: metric(server, SPARE) < 4 * MIB, complaint=server.tail)
+                is_refused = not writes_mib(client, next(numbers))
+                spare_bytes = int(metric(server, SPARE))
+                return is_refused and not has_recovered(
+                    spare_bytes, database.stat().st_size, Sizes()
+                )
+
+            until(is_full, complaint=lambda: f"{metric(server, SPARE)} spare\n{server.tail()}")
             client.delete("/data/00", prefix=True)
             client.delete("/data/01", prefix=True)
             client.compact(client.status().header.revision, physical=True)
