@@ -129,7 +129,8 @@ def resources(cluster: Cluster) -> None:
         files = [name for _, _, names in os.walk(member.data_dir) for name in names]
         _limit(member.name, "files", sum(not name.endswith(".snap") for name in files), FILES_MAX)
         size_bytes = database_file(member).stat().st_size
-        _limit(member.name, "database bytes", size_bytes, 2 * cluster.setup.quota_bytes)
+        limit_bytes = 2 * cluster.setup.quota_bytes + member.missed_bytes
+        _limit(member.name, "database bytes", size_bytes, limit_bytes)
         if "Traceback" in member.log():
             raise Finding(f"logs: {member.name} logged a traceback")
 

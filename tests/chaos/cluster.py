@@ -44,6 +44,8 @@ class Cluster:
         self.replicas: list[Member] = []
         self.machines += [self._machine(f"r{n + 1}", TESTED) for n in range(setup.replicas)]
         self.faulty: list[Member] = []
+        self.blob_bytes = 0
+        """The large values that the steps have written."""
         self._first_revision = 0
         self._delay = SchedulingDelay(self._pids)
 

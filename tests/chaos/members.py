@@ -72,6 +72,8 @@ class Member(Server):
     initial_state: str = "new"
     must_run: bool = False
     """An exit while this is set is a finding."""
+    missed_bytes: int = 0
+    """The large values from before its join. Its file may grow by them if it replays the log."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -99,7 +99,10 @@ def large_deletion(cluster: Cluster, rng: Random) -> None:
 def _write_blobs(cluster: Cluster, prefix: str) -> bool:
     """Write half a megabyte, and return whether there was space."""
     blobs = [put(f"{prefix}/{n}", bytes(BLOB_BYTES)) for n in range(10)]
-    return cluster.retry(cluster.healthy[0].root.txn, [], blobs, done=NO_SPACE) is not None
+    if cluster.retry(cluster.healthy[0].root.txn, [], blobs, done=NO_SPACE) is None:
+        return False
+    cluster.blob_bytes += len(blobs) * BLOB_BYTES
+    return True
 
 
 def _free_space(cluster: Cluster) -> None:
