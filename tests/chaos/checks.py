@@ -129,8 +129,10 @@ def resources(cluster: Cluster) -> None:
         files = [name for _, _, names in os.walk(member.data_dir) for name in names]
         _limit(member.name, "files", sum(not name.endswith(".snap") for name in files), FILES_MAX)
         size_bytes = database_file(member).stat().st_size
-        limit_bytes = 2 * cluster.setup.quota_bytes + member.missed_bytes
-        _limit(member.name, "database bytes", size_bytes, limit_bytes)
+        quota_bytes = cluster.setup.quota_bytes
+        _limit(member.name, "database bytes", size_bytes, 2 * quota_bytes + member.missed_bytes)
+        # An unused allowance would hide the growth of later steps.
+        member.missed_bytes = min(member.missed_bytes, max(size_bytes - quota_bytes, 0))
         if "Traceback" in member.log():
             raise Finding(f"logs: {member.name} logged a traceback")
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 from chaos.judge import Finding, Judge
 from chaos.members import Credentials, Member
 from chaos.scheduling import SchedulingDelay, Stopwatch
-from chaos.setups import TESTED, Setup
+from chaos.setups import RARE_SNAPSHOTS, TESTED, Setup
 from corum.client.errors import ClientError
 from support.production import PASSWORD
 from support.servers import Program
@@ -161,6 +161,11 @@ class Cluster:
     def is_uniform(self) -> bool:
         """Whether all members run the build under test, so that corum's own promises hold."""
         return all(member.program.name == TESTED for member in self.members)
+
+    @property
+    def replayed_bytes(self) -> int:
+        """The large values that a new member may get from the log instead of a snapshot."""
+        return self.blob_bytes if self.setup.snapshot_count == RARE_SNAPSHOTS else 0
 
     def peer_urls(self) -> str:
         return ",".join(f"{member.name}={member.peer_url}" for member in self.serving)

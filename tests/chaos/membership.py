@@ -68,7 +68,7 @@ def _add(cluster: Cluster, rng: Random, member: Member) -> None:
     member.initial_cluster = cluster.peer_urls()
     member.initial_state = "existing"
     shutil.rmtree(member.data_dir, ignore_errors=True)
-    member.missed_bytes = cluster.blob_bytes
+    member.missed_bytes = cluster.replayed_bytes
     member.launch()
     # Its snapshot takes a while, as that of a large database does.
     cluster.set_links([(voter, member) for voter in voters], delayMs=rng.choice((0, 300)))
@@ -157,7 +157,7 @@ def _member_run(cluster: Cluster, member: Member) -> Iterator[None]:
     member.program = Program(TESTED, (str(cluster.builds[TESTED] / "corum"), "member", "run", "--"))
     member.environment = cluster.credentials.environment([m.client_url for m in cluster.members])
     member.initial_cluster = cluster.peer_urls()
-    member.missed_bytes = cluster.blob_bytes
+    member.missed_bytes = cluster.replayed_bytes
     member.launch()
     yield
     member.program = cluster.program(TESTED)

@@ -15,6 +15,8 @@ ALL_GO = "all-go"
 """Names of mixes, and the first two of builds. Any other name stands for an earlier release."""
 ELECTION_TIMEOUT_S = 1.0
 SMALL_QUOTA_BYTES = 16_000_000
+RARE_SNAPSHOTS = 10_000
+"""With this `snapshot_count`, a leader can still have its whole log at the end of a run."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +49,7 @@ def draw_setup(seed: int, releases: Sequence[str], mix: str | None = None) -> Se
         has_tls,
         login=rng.choice(LOGINS if has_tls else ("password", "password", None)),
         quota_bytes=rng.choice((SMALL_QUOTA_BYTES, SMALL_QUOTA_BYTES, 2**31)),
-        snapshot_count=rng.choice((20, 200, 10_000)),
+        snapshot_count=rng.choice((20, 200, RARE_SNAPSHOTS)),
         balancer=rng.choice(("haproxy-tcp", None) if has_tls else KINDS[:2]),
         replicas=0 if mix == ALL_GO else rng.choice((0, 0, 1, 2)),
     )

@@ -36,6 +36,7 @@ class HomeMember:
 
     program = Program(TESTED, (CORUM,))
     is_earlier_release = False
+    missed_bytes = 0
     delay_syncs = Member.delay_syncs
 
     def __init__(self, cluster: Homes, name: str) -> None:

@@ -200,7 +200,7 @@ def test_a_member_can_write_what_it_expects_and_then_delete(
             until(lambda: metric(server, SPARE) < 10 * GIB)
             expected_bytes = metric(server, SPARE)
             first_bytes = database.stat().st_size
-            assert writes_mib(client, next(numbers)), "the measured writes count again"
+            assert writes_mib(client, next(numbers)), "NOSPACE although the disk has spare space"
 
             def is_full() -> bool:
                 """Whether the alarm stays. It also comes if a measurement is slow."""
