@@ -144,6 +144,21 @@ def test_the_time_of_an_interruption_stays_when_the_outage_is_declared(
         assert mirror.stale_since == since
 
 
+def test_a_copy_that_follows_again_does_not_wait_for_the_clients_next_probe(
+    start: Start, patch_io: pytest.MonkeyPatch
+) -> None:
+    member = start()
+    with Client(member.endpoint, timeout_s=WAIT_S) as client, Mirror(client, "a/") as mirror:
+        member.stop()
+        until(lambda: client.state == "lost")
+        patch_io.setattr("corum.client._sync.outages.PAUSE_S", 10 * WAIT_S)
+        member = start()
+        until(lambda: mirror.stale_since is None)
+        followed = datetime.now(UTC)
+        member.stop()
+        assert until(lambda: mirror.stale_since) >= followed
+
+
 def test_a_mirror_whose_watch_is_refused_is_stale_although_the_cluster_serves(start: Start) -> None:
     member = start()
     with Client(member.endpoint, user="root", password="pw", timeout_s=WAIT_S) as root:

@@ -64,6 +64,7 @@ class AsyncMirror:
         self._closed = False
         self._failure: Exception | None = None
         self._interrupted_at: datetime | None = None  # until the copy is verified or loaded again
+        self._past_loss: datetime | None = None  # the client reports it until its next probe
 
     async def open(self) -> AsyncMirror:
         """Read the range and follow it from now on."""
@@ -121,7 +122,8 @@ class AsyncMirror:
     @property
     def stale_since(self) -> datetime | None:
         """The time in UTC since which the copy may be out of date, or None while it is followed."""
-        return self._interrupted_at or self.client.lost_since
+        lost_since = self.client.lost_since
+        return self._interrupted_at or (None if lost_since == self._past_loss else lost_since)
 
     def get(self, key: Bytes) -> KeyValue | None:
         return self._state.kvs.get(to_bytes(key))
@@ -195,6 +197,7 @@ class AsyncMirror:
     def _note_resumption(self) -> None:
         with self._guard:
             if not self._closed:
+                self._past_loss = self.client.lost_since
                 self._interrupted_at = None
 
     async def _follow(self) -> None:

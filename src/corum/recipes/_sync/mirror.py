@@ -65,6 +65,7 @@ class Mirror:
         self._closed = False
         self._failure: Exception | None = None
         self._interrupted_at: datetime | None = None  # until the copy is verified or loaded again
+        self._past_loss: datetime | None = None  # the client reports it until its next probe
 
     def open(self) -> Mirror:
         """Read the range and follow it from now on."""
@@ -122,7 +123,8 @@ class Mirror:
     @property
     def stale_since(self) -> datetime | None:
         """The time in UTC since which the copy may be out of date, or None while it is followed."""
-        return self._interrupted_at or self.client.lost_since
+        lost_since = self.client.lost_since
+        return self._interrupted_at or (None if lost_since == self._past_loss else lost_since)
 
     def get(self, key: Bytes) -> KeyValue | None:
         return self._state.kvs.get(to_bytes(key))
@@ -196,6 +198,7 @@ class Mirror:
     def _note_resumption(self) -> None:
         with self._guard:
             if not self._closed:
+                self._past_loss = self.client.lost_since
                 self._interrupted_at = None
 
     def _follow(self) -> None:
