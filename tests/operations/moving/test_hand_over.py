@@ -310,7 +310,16 @@ def test_only_the_last_leaders_directory_gets_no_warning(
     for member in members:
         request.addfinalizer(member.kill)
     cluster.start("abc")
-    leader = cluster.leader()
+    # The first election may have had a loser, whose log looks like the leader's.
+    elected = cluster.leader()
+    leader = next(one for one in members if one is not elected)
+    move = {"targetID": call(leader, "maintenance/status", {})["header"]["member_id"]}
+
+    def has_moved() -> bool:
+        call(cluster.leader(), "maintenance/transfer-leadership", move)
+        return cluster.leader() is leader
+
+    until(has_moved)
     first = leader if early == "leader" else next(one for one in members if one is not leader)
     first.stop()
     until(lambda: call(cluster.leader(), "kv/put", {"key": "aw=="}))
