@@ -83,7 +83,9 @@ def test_a_member_that_does_not_start_returns_to_its_former_settings(machines: M
 @pytest.mark.long
 def test_a_member_that_does_not_serve_returns_to_its_former_settings(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(BUGS)
-    with Machines(tmp_path, {"PYTHONPATH": str(tmp_path), "SERVE_S": "3"}) as machines:
+    # Compiled modules would not call the patched methods.
+    variables = {"PYTHONPATH": str(tmp_path), "SERVE_S": "3", "CORUM_INTERPRETED": "1"}
+    with Machines(tmp_path, variables) as machines:
         machines.found("m1")
         settle(machines, "m1")
         change = "settings", "set", f"max-txn-ops={NEVER_SERVES}", "--yes", *machines.at("m1")
