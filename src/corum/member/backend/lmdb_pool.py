@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from lmdb import Environment
 
 _KEPT_BYTES: Final = 2 * MIB
-_STEP_PAGES: Final = 256
+_STEP_BYTES: Final = MIB
+"""The buffers of one step stay in the pool."""
 _POOLED_PAGES_MAX: Final = 1 << 17
 """LMDB writes pages early once a transaction has changed so many."""
 
@@ -58,10 +59,11 @@ class PagePool:
 
     def _free(self, env: Environment, table: Any, pages: int) -> None:
         value = bytes(self._page_bytes * 3 // 4)  # gets a page of its own
-        rows = [(b"pool%d" % number, value) for number in range(_STEP_PAGES)]
+        step_pages = _STEP_BYTES // self._page_bytes
+        rows = [(b"pool%d" % number, value) for number in range(step_pages)]
         parent = env.begin(write=True)
         try:
-            for _ in range(0, pages + _STEP_PAGES, _STEP_PAGES):  # the first step frees nothing
+            for _ in range(0, pages + step_pages, step_pages):  # the first step frees nothing
                 with env.begin(write=True, parent=parent) as txn, txn.cursor(table) as cursor:
                     cursor.putmulti(rows)
         finally:
