@@ -59,6 +59,12 @@ __declspec(dllexport) int ProcessPrng(void *bytes, unsigned long long size) {
 }
 """
 """A function of Windows 10 that Rust's library needs, and that Wine 8 lacks."""
+SITE_CUSTOMIZE: Final = """
+import _winapi, sys
+del _winapi.CopyFile2
+sys.modules["_wmi"] = None
+"""
+"""These abort under Wine 8. `shutil` and `platform` can do without them."""
 
 
 def _variables() -> dict[str, str]:
@@ -108,6 +114,7 @@ def _make_environment(wheel: Path) -> None:
     shutil.copytree(fetched, BASE, ignore=unused)
     for library in BASE.glob("Library/bin/*.dll"):
         shutil.copy(library, BASE)
+    (BASE / "Lib/sitecustomize.py").write_text(SITE_CUSTOMIZE)
     _require(BASE / "python.exe", "-m", "venv", "--without-pip", f"Z:{VENV}")
     more = ("pip", *archive_windows.ONLY_HERE, *FOR_TESTS)
     with tempfile.TemporaryDirectory() as folder:
@@ -136,7 +143,7 @@ def set_up(dist: Path) -> None:
         raise StepFailed(f"{dist} lacks the packages: run `make dist TARGETS={cross.WINDOWS}`.")
     if shutil.which("wine") is None:
         raise StepFailed("Wine is missing: run `tools/install_test_tools.sh --release`.")
-    tools = Stamp("wine", ROOT / "tools/constraints.txt", cross.PYTHON, *FOR_TESTS)
+    tools = Stamp("wine", ROOT / "tools/constraints.txt", cross.PYTHON, SITE_CUSTOMIZE, *FOR_TESTS)
     packages = Stamp("wine-packages", wheel, archive)
     if not (tools.is_current() and VENV.exists()):
         print("Setting up Wine", flush=True)
