@@ -27,6 +27,7 @@ from corum.operations.home.trust.keys import new_key, public_of
 from operations.moving.test_taking_over import Old, init, machines, old  # noqa: F401
 from support.clusters import Cluster, call
 from support.homes import CORUM, Machines, ok, refused, run
+from support.moving import lead
 from support.organisations import intermediate
 from support.servers import Program
 from support.tools import need
@@ -313,13 +314,7 @@ def test_only_the_last_leaders_directory_gets_no_warning(
     # The first election may have had a loser, whose log looks like the leader's.
     elected = cluster.leader()
     leader = next(one for one in members if one is not elected)
-    move = {"targetID": call(leader, "maintenance/status", {})["header"]["member_id"]}
-
-    def has_moved() -> bool:
-        call(cluster.leader(), "maintenance/transfer-leadership", move)
-        return cluster.leader() is leader
-
-    until(has_moved)
+    lead(cluster, leader)
     first = leader if early == "leader" else next(one for one in members if one is not leader)
     first.stop()
     until(lambda: call(cluster.leader(), "kv/put", {"key": "aw=="}))
