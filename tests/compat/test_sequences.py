@@ -12,8 +12,9 @@ from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
 from corum.pb import rpc
+from support.any_request import drop_leases_of_keys_alone
 from support.build import compare, delete, get, method_of, put, txn
-from support.pair import Pair
+from support.pair import Pair, masked
 from support.rpc import Refused
 
 pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.slow]
@@ -158,17 +159,26 @@ def converse(pair: Pair, requests: list[Resolve]) -> None:
 
 
 def same(pair: Pair, request: Any) -> None:
+    go, ours = pair.call(method_of(request), request)
     if isinstance(request, rpc.LeaseLeasesRequest):  # their order is by expiry, a race of clocks
-        go, ours = pair.call("Lease/LeaseLeases", request)
         assert sorted(lease.ID for lease in ours.leases) == sorted(lease.ID for lease in go.leases)
         return
-    if isinstance(request, rpc.HashKVRequest):
-        go, ours = pair.call("Maintenance/HashKV", request)
-        if isinstance(go, Refused) and not isinstance(ours, Refused):
-            # At the very revision that was compacted 3.5 refuses, while 3.7 answers.
-            assert ours.compact_revision == request.revision
-            return
-    pair.same(method_of(request), request)
+    is_hash = isinstance(request, rpc.HashKVRequest)
+    if is_hash and isinstance(go, Refused) and not isinstance(ours, Refused):
+        # At the very revision that was compacted 3.5 refuses, while 3.7 answers.
+        assert ours.compact_revision == request.revision
+        return
+    for answer in (go, ours):
+        drop_leases_of_keys_alone(answer, request)
+    assert masked(ours) == masked(go), f"{method_of(request)} {request}"
+
+
+def test_keys_alone_differ_only_in_their_leases(pair: Pair) -> None:
+    keys = get("a", "z", keys_only=True)
+    same(pair.align(), rpc.LeaseGrantRequest(ID=501, TTL=600))
+    for request in (put("b", "1", lease=501), keys, txn([], [txn([], [keys], [])], [])):
+        same(pair, request)
+    assert [answer.kvs[0].lease for answer in pair.call("KV/Range", keys)] == [0, 501]
 
 
 @pytest.mark.timeout(900)

@@ -1,6 +1,7 @@
 """Generates random requests from a seed, and makes two servers' responses comparable."""
 
 import random
+from collections.abc import Iterator
 from typing import Any
 
 from google.protobuf.message import Message
@@ -207,20 +208,32 @@ def comparable(answer: Any, request: Any) -> Any:
     return answer
 
 
-def _settle(answer: Any, request: Any) -> None:
-    """Sort unordered lists, and remove the differences that differences.md explains."""
-    if isinstance(answer, rpc.RangeResponse):
-        if request.keys_only:
-            for kv in answer.kvs:
+def drop_leases_of_keys_alone(answer: Any, request: Any) -> None:
+    """Remove the difference that differences.md calls so."""
+    for found, asked in _ranges(answer, request):
+        if asked.keys_only:
+            for kv in found.kvs:
                 kv.lease = 0
-        if request.sort_target not in (0, 3):
-            _sort(answer.kvs, lambda kv: kv.key)
+
+
+def _ranges(answer: Any, request: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield each range's response and request, also from within transactions."""
+    if isinstance(answer, rpc.RangeResponse):
+        yield answer, request
     elif isinstance(answer, rpc.TxnResponse):
         ops = request.success if answer.succeeded else request.failure
         for op, response in zip(ops, answer.responses, strict=True):
             inner = getattr(response, response.WhichOneof("response"))
-            _settle(inner, getattr(op, op.WhichOneof("request")))
-    elif isinstance(answer, rpc.LeaseLeasesResponse):
+            yield from _ranges(inner, getattr(op, op.WhichOneof("request")))
+
+
+def _settle(answer: Any, request: Any) -> None:
+    """Sort unordered lists, and remove the differences that differences.md explains."""
+    drop_leases_of_keys_alone(answer, request)
+    for found, asked in _ranges(answer, request):
+        if asked.sort_target not in (0, 3):
+            _sort(found.kvs, lambda kv: kv.key)
+    if isinstance(answer, rpc.LeaseLeasesResponse):
         _sort(answer.leases, lambda lease: lease.ID)
     elif isinstance(answer, rpc.LeaseTimeToLiveResponse):
         _sort(answer.keys, bytes)
