@@ -1,6 +1,6 @@
 """`corum console`: serve the web console on this machine, for any cluster."""
 
-import platform
+import socket
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -91,7 +91,7 @@ async def _serve(site: Site, port: int) -> None:
         click.echo(
             "Open this link, and keep it to yourself. Ctrl-C ends the console.\n"
             "From another machine, "
-            f"first run: ssh -N -L {address.rpartition(':')[2]}:{address} {platform.node()}",
+            f"first run: ssh -N -L {address.rpartition(':')[2]}:{address} {socket.gethostname()}",
             err=True,
         )
         await stopped.wait()

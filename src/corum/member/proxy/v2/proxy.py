@@ -6,8 +6,8 @@ cluster that has moved since. An endpoint that failed is avoided for `--proxy-fa
 """
 
 import json
-import platform
 import random
+import socket
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -92,7 +92,7 @@ class ProxyRuntime:
         self._by_client: dict[int, int] = {}
         self._asking: dict[int, tuple[str, list[bytes]]] = {}
         self._origin_policy = OriginPolicy(
-            config.cors, config.host_whitelist, lambda: self._endpoints, platform.node()
+            config.cors, config.host_whitelist, lambda: self._endpoints, socket.gethostname()
         )
         self._refresh_ns = 0
         self._stop_wanted = False
