@@ -175,9 +175,13 @@ def same(pair: Pair, request: Any) -> None:
 
 def test_keys_alone_differ_only_in_their_leases(pair: Pair) -> None:
     keys = get("a", "z", keys_only=True)
+    by_value = get("a", "z", keys_only=True, sort_target=rpc.RangeRequest.VALUE)
+    nested = txn([], [txn([], [keys], [])], [])
     same(pair.align(), rpc.LeaseGrantRequest(ID=501, TTL=600))
-    for request in (put("b", "1", lease=501), keys, txn([], [txn([], [keys], [])], [])):
+    for request in (put("b", "1", lease=501), keys, by_value, nested):
         same(pair, request)
+    inner = pair.call("KV/Txn", nested)[1].responses[0].response_txn
+    assert inner.responses[0].response_range.kvs[0].lease == 501
     assert [answer.kvs[0].lease for answer in pair.call("KV/Range", keys)] == [0, 501]
 
 

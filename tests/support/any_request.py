@@ -211,7 +211,7 @@ def comparable(answer: Any, request: Any) -> Any:
 def drop_leases_of_keys_alone(answer: Any, request: Any) -> None:
     """Remove the difference that differences.md calls so."""
     for found, asked in _ranges(answer, request):
-        if asked.keys_only:
+        if asked.keys_only and asked.sort_target != rpc.RangeRequest.VALUE:
             for kv in found.kvs:
                 kv.lease = 0
 

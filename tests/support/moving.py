@@ -62,11 +62,15 @@ def members(server: Server) -> list[dict[str, Any]]:
 
 def lead(cluster: Cluster, server: Server) -> None:
     """Transfer the leadership to this member."""
-    leader = cluster.leader()
     wanted = id_of(server)
-    if leader is not server:
-        call(leader, "maintenance/transfer-leadership", {"targetID": wanted})
-        until(lambda: cluster.leader() is server)
+
+    def leads() -> bool:
+        leader = cluster.leader()
+        if leader is not server:  # Raft gives a transfer up after an election timeout
+            call(leader, "maintenance/transfer-leadership", {"targetID": wanted})
+        return leader is server
+
+    until(leads)
 
 
 def id_of(server: Server) -> str:
