@@ -1,6 +1,5 @@
 """`corum console`: serve the web console on this machine, for any cluster."""
 
-import socket
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -8,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corum.cli.corum.connection import cluster_options, connection_of, current_home
-from corum.common.system import loops
+from corum.common.system import host_name, loops
 
 if TYPE_CHECKING:
     from corum.apps.console.site import Site
@@ -91,7 +90,7 @@ async def _serve(site: Site, port: int) -> None:
         click.echo(
             "Open this link, and keep it to yourself. Ctrl-C ends the console.\n"
             "From another machine, "
-            f"first run: ssh -N -L {address.rpartition(':')[2]}:{address} {socket.gethostname()}",
+            f"first run: ssh -N -L {address.rpartition(':')[2]}:{address} {host_name()}",
             err=True,
         )
         await stopped.wait()

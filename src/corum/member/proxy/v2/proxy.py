@@ -7,7 +7,6 @@ cluster that has moved since. An endpoint that failed is avoided for `--proxy-fa
 
 import json
 import random
-import socket
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -18,6 +17,7 @@ from corum import _transport
 from corum.client.retry import never_sent
 from corum.common import browsers
 from corum.common.files import make_directories, write_file
+from corum.common.system import host_name
 from corum.common.values import NS_PER_MS, TransportEvent
 from corum.member.api.http.origins import OriginPolicy
 from corum.member.api.http.rules import canonical
@@ -92,7 +92,7 @@ class ProxyRuntime:
         self._by_client: dict[int, int] = {}
         self._asking: dict[int, tuple[str, list[bytes]]] = {}
         self._origin_policy = OriginPolicy(
-            config.cors, config.host_whitelist, lambda: self._endpoints, socket.gethostname()
+            config.cors, config.host_whitelist, lambda: self._endpoints, host_name()
         )
         self._refresh_ns = 0
         self._stop_wanted = False
