@@ -224,10 +224,11 @@ dist: ## the sdist, and the wheels, Debian packages and archives of all systems,
 release-check: dev native .build/.go last-release $(EARLIER_ETCDS) $(COLLECTOR) ## all that a release needs beyond .ci/run; can resume; STEPS="upgrades manual"
 	@$(BIN)/python tools/release_check.py $(STEPS)
 
+# filelock gets no pin, because puccinialin needs an older one than pipx.
 newest: dev ## update the pinned dependencies; then run the tests and commit
 	@$(BIN)/python tools/requirements.py test lint native node rust | \
 	  xargs -d '\n' $(BIN)/python -m pip install -q -U --upgrade-strategy eager
-	@$(BIN)/python -m pip freeze --exclude-editable > tools/constraints.txt
+	@$(BIN)/python -m pip freeze --exclude-editable --exclude filelock > tools/constraints.txt
 	@git diff --stat tools/constraints.txt
 
 .PHONY: run help build dev native go-programs clean style check site lint test test-all test-newest-python compat

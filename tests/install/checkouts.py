@@ -34,7 +34,7 @@ class Make:
             complaint=lambda: self.output,
             timeout_s=timeout_s,
         )
-        assert text in self.output
+        assert text in self.output, self.output
 
     def ctrl_c(self) -> None:
         if self.process.poll() is None:

@@ -11,6 +11,7 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -55,7 +56,7 @@ def rust_download(folder: Path) -> Iterator[str]:
 
 @pytest.fixture
 def checkout() -> Iterator[Checkout]:
-    """A clone of the last commit. Under root, it belongs to nobody and uses the system's Python."""
+    """A clone of the last commit, on the tests' Python. Under root, it belongs to nobody."""
     if not (shutil.which("rustc") and shutil.which("git")):
         pytest.skip("no Rust or no git")
     # pytest's folders are private to their user.
@@ -66,11 +67,12 @@ def checkout() -> Iterator[Checkout]:
         for program in Path("/usr/bin").iterdir():
             if not HIDDEN.fullmatch(program.name):
                 (made.bin / program.name).symlink_to(program)
+        python = made.bin / f"python{sysconfig.get_python_version()}"
+        python.unlink(missing_ok=True)
+        python.symlink_to(os.path.realpath(sys.executable))
         if os.getuid() == 0:
             made.user = NOBODY
             subprocess.run(["chown", "-hR", f"{NOBODY}:{NOBODY}", name], check=True)
-        else:
-            made.environment["PYTHON"] = os.path.realpath(sys.executable)
         yield made
 
 
