@@ -146,9 +146,14 @@ def await_writes(written: dict[str, str]) -> None:
 
 
 def await_listed(api: ApiServer, written: dict[str, str]) -> None:
+    """Wait for the objects that are acknowledged by now. A list may lack later ones."""
+    wanted = written.copy().items()
+
     def has_all(query: str) -> bool:
         found = [item["metadata"] for item in api.read(MAPS + query)["items"]]
-        return set(written.items()) <= {(data["name"], data["resourceVersion"]) for data in found}
+        lacking = wanted - {(data["name"], data["resourceVersion"]) for data in found}
+        assert not lacking, sorted(lacking)
+        return True
 
     for query in ("", "?resourceVersion=0"):  # the second list comes from the watch cache
         until(lambda query=query: has_all(query), tolerating=(AssertionError,), every_s=0.5)
