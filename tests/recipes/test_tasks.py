@@ -27,6 +27,7 @@ from corum.recipes import (
 )
 from corum.recipes._sync.task_claims import Claim
 from support.releases import last_command
+from support.systems import needs_posix
 from support.waiting import WAIT_S, beside, keys, until
 
 
@@ -843,6 +844,7 @@ with corum.Client(sys.argv[1], timeout_s=60) as client, Session(client) as sessi
 """
 
 
+@needs_posix  # as does `make last-release`
 @pytest.mark.process
 def test_the_last_release_shares_a_queue(
     client: Client, endpoint: str, name: str, session: Session
